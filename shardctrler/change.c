@@ -43,6 +43,7 @@ static int change_decode(enum config_command kind, struct bytes body, struct cha
         return msg_change_ranges_request_decode(body, &out->ranges);
     case CONFIG_COMMAND_RAISE:
     case CONFIG_COMMAND_SET_TOPOLOGY:
+    case CONFIG_COMMAND_SET_TOPOLOGY_V0_5:
     case CONFIG_COMMAND_TRUNCATE:
     case CONFIG_COMMAND_CREATE:
         break;
@@ -179,6 +180,7 @@ uint32_t change_fingerprint(struct change *change, struct msg_request_header *he
         break;
     case CONFIG_COMMAND_RAISE:
     case CONFIG_COMMAND_SET_TOPOLOGY:
+    case CONFIG_COMMAND_SET_TOPOLOGY_V0_5:
     case CONFIG_COMMAND_TRUNCATE:
     case CONFIG_COMMAND_CREATE:
         UNREACHABLE();
@@ -223,6 +225,7 @@ static int make_at_once(const struct change *change, enum config_level level,
     case CONFIG_COMMAND_CHANGE_RANGES:
     case CONFIG_COMMAND_RAISE:
     case CONFIG_COMMAND_SET_TOPOLOGY:
+    case CONFIG_COMMAND_SET_TOPOLOGY_V0_5:
     case CONFIG_COMMAND_TRUNCATE:
     case CONFIG_COMMAND_CREATE:
         break;

@@ -407,6 +407,14 @@ uint64_t config_machine_roles_version(struct config_machine *machine)
     return version;
 }
 
+uint64_t config_machine_withdrawal_version(struct config_machine *machine)
+{
+    pthread_mutex_lock(&machine->mutex);
+    uint64_t version = machine->state.withdrawal_version;
+    pthread_mutex_unlock(&machine->mutex);
+    return version;
+}
+
 uint64_t config_machine_topology(struct config_machine *machine, struct buf *out)
 {
     pthread_mutex_lock(&machine->mutex);
@@ -416,6 +424,13 @@ uint64_t config_machine_topology(struct config_machine *machine, struct buf *out
     }
     pthread_mutex_unlock(&machine->mutex);
     return version;
+}
+
+void config_machine_certificates(struct config_machine *machine, struct buf *out)
+{
+    pthread_mutex_lock(&machine->mutex);
+    record_table_encode(&machine->state.certificates, out);
+    pthread_mutex_unlock(&machine->mutex);
 }
 
 uint32_t config_machine_moved(struct config_machine *machine, struct msg_moved **out)

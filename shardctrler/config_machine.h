@@ -12,6 +12,8 @@
  *   CHANGE_RANGES                             the request message's bytes; needs NODE_LEVEL_V0_4
  *   SET_TOPOLOGY  varint version, topology    replaces the topology if it still has that version;
  *                                             only once the controllers are at NODE_LEVEL_V0_3
+ *   SET_TOPOLOGY_V0_5  varint version, sized edits, topology    also edits the records of certificates
+ *                                             (certificates/record_table.h); needs NODE_LEVEL_V0_5
  *   TRUNCATE  struct history_report, repeated  history_truncate; from NODE_LEVEL_V0_4
  * Results: the bytes of a ChangeResponse (none for CREATE, RAISE and TRUNCATE).
  *
@@ -38,6 +40,7 @@ enum config_command {
     CONFIG_COMMAND_CHANGE_ROLES = 32,
     CONFIG_COMMAND_CHANGE_ROLES_V0_5 = 33,
     CONFIG_COMMAND_SET_TOPOLOGY = 48,
+    CONFIG_COMMAND_SET_TOPOLOGY_V0_5 = 49,
     CONFIG_COMMAND_CHANGE_RANGES = 56,
     CONFIG_COMMAND_TRUNCATE = 64,
 };
@@ -117,9 +120,13 @@ void config_machine_read_roles(struct config_machine *machine,
                                void (*read)(void *context, const struct roles *roles),
                                void *context);
 uint64_t config_machine_roles_version(struct config_machine *machine);
+/* A version of the rules since which no user was deleted and no certificate revoked. */
+uint64_t config_machine_withdrawal_version(struct config_machine *machine);
 /* Appends the encoded topology (cluster/placement/topology.h), unless `out` is NULL, and returns its version;
  * 0: no node has ever joined. */
 uint64_t config_machine_topology(struct config_machine *machine, struct buf *out);
+/* Appends the records of certificates, as record_table_encode does. */
+void config_machine_certificates(struct config_machine *machine, struct buf *out);
 /* gives *out, with room for MSG_MOVED_MAX: how the last shards were given over, oldest first. */
 uint32_t config_machine_moved(struct config_machine *machine, struct msg_moved **out);
 /* False if *out has only the defaults, because ChangeRanges was never used. */

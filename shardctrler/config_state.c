@@ -6,7 +6,8 @@
  * sized roles, u8 balances, varint count, count x { varint shard, varint config_number,
  * varint waited_ms, u8 taken_back }. Version 4 is written once a node has joined, and adds the
  * topology's version as a varint and the sized topology. Version 5 has those two in any case, and then
- * the range_state. */
+ * the range_state. Version 6 is written while there are records of certificates. After the topology, it
+ * has the sized record table, u8 has_ranges, and the range_state if so. */
 #include "shardctrler/config_state.h"
 
 #include "base/assert.h"
@@ -24,7 +25,8 @@ enum {
     STATE_VERSION_FIRST = 2,
     STATE_VERSION_LEVELS = 3,
     STATE_VERSION_TOPOLOGY = 4,
-    STATE_VERSION_RANGES = 5
+    STATE_VERSION_RANGES = 5,
+    STATE_VERSION_CERTIFICATES = 6
 };
 
 enum { SESSION_ENCODED_BYTES_MAX = 1024 * 1024 };
@@ -46,6 +48,7 @@ void config_state_deinit(struct config_state *state)
     free(state->moved);
     range_state_destroy(state->ranges);
     buf_deinit(&state->topology);
+    record_table_clear(&state->certificates);
     memset(state, 0, sizeof(*state));
 }
 
@@ -286,6 +289,9 @@ static int change_roles(struct config_state *state, const struct change *command
     bool has_delta = command->is_v0_5 && roles_change_is_local(&state->roles, change);
     int error = command->is_v0_5 ? roles_change(&state->roles, change, why, why_size)
                                  : roles_change_v0_4(&state->roles, change, why, why_size);
+    if (error == 0 && (!has_delta || change->kind == ROLES_USER_DELETE)) {
+        state->withdrawal_version = state->roles.version;
+    }
     if (error == 0 && has_delta) {
         roles_history_record(&state->roles_history, version, &state->roles, change);
     } else if (error == 0) {
@@ -400,13 +406,18 @@ static void apply_raise(struct config_state *state, struct bytes body)
     }
 }
 
-static void apply_topology(struct config_state *state, struct bytes body, struct buf *result)
+static void apply_topology(struct config_state *state, struct bytes body, bool has_edits,
+                           struct buf *result)
 {
     struct reader reader = reader_of(body);
     uint64_t version = get_varint(&reader);
+    struct bytes edits = has_edits ? get_sized(&reader, body.size) : BYTES_EMPTY;
     int error = reader.failed || state->level < CONFIG_LEVEL_V0_2 ? ERR_INVALID
                 : version != state->topology_version              ? ERR_VERSION_MISMATCH
                                                                   : 0;
+    if (error == 0 && !record_table_apply(&state->certificates, edits)) {
+        error = ERR_INVALID;
+    }
     if (error == 0) {
         state->topology_version++;
         buf_clear(&state->topology);
@@ -432,8 +443,8 @@ bool config_state_apply(struct config_state *state, const struct sm_command *com
         apply_raise(state, body);
         return false;
     }
-    if (kind == CONFIG_COMMAND_SET_TOPOLOGY) {
-        apply_topology(state, body, command->result);
+    if (kind == CONFIG_COMMAND_SET_TOPOLOGY || kind == CONFIG_COMMAND_SET_TOPOLOGY_V0_5) {
+        apply_topology(state, body, kind == CONFIG_COMMAND_SET_TOPOLOGY_V0_5, command->result);
         return false;
     }
     /* The service checked it before it was proposed; a log is judged all the same. */
@@ -494,11 +505,13 @@ static void encode_moved(const struct config_state *state, struct buf *out)
 void config_state_encode(const struct config_state *state, struct buf *out)
 {
     size_t start = out->size;
+    bool has_certificates = state->certificates.items.count > 0;
     put_u32(out, STATE_MAGIC);
     if (state->level == CONFIG_LEVEL_V0_1) {
         put_u8(out, STATE_VERSION_FIRST);
     } else {
-        put_u8(out, state->ranges != NULL          ? STATE_VERSION_RANGES
+        put_u8(out, has_certificates               ? STATE_VERSION_CERTIFICATES
+                    : state->ranges != NULL        ? STATE_VERSION_RANGES
                     : state->topology_version != 0 ? STATE_VERSION_TOPOLOGY
                                                    : STATE_VERSION_LEVELS);
         put_u8(out, (uint8_t)state->level);
@@ -528,6 +541,12 @@ void config_state_encode(const struct config_state *state, struct buf *out)
     if (state->topology_version != 0 || state->ranges != NULL) {
         put_varint(out, state->topology_version);
         put_sized(out, buf_view(&state->topology));
+    }
+    if (has_certificates) {
+        buf_clear(&session);
+        record_table_encode(&state->certificates, &session);
+        put_sized(out, buf_view(&session));
+        put_u8(out, state->ranges != NULL);
     }
     if (state->ranges != NULL) {
         range_state_encode(state->ranges, out);
@@ -578,7 +597,7 @@ static int decode_moved(struct reader *reader, struct config_state *state)
 /* Whether this version reads the state, whose level goes to *level. */
 static bool read_version(struct reader *reader, enum config_level *level, uint8_t version)
 {
-    bool has_level = version >= STATE_VERSION_LEVELS && version <= STATE_VERSION_RANGES;
+    bool has_level = version >= STATE_VERSION_LEVELS && version <= STATE_VERSION_CERTIFICATES;
     uint8_t number = has_level ? get_u8(reader) : CONFIG_LEVEL_V0_1;
     *level = (enum config_level)number;
     return version == STATE_VERSION_FIRST || (has_level && is_raised_level(number));
@@ -618,13 +637,20 @@ int config_state_decode(struct bytes bytes, struct config_state *state)
     }
     if (error == 0 && decoded.level >= CONFIG_LEVEL_V0_2) {
         error = roles_decode(get_sized(&reader, ROLES_BYTES_MAX), &decoded.roles);
+        decoded.withdrawal_version = decoded.roles.version;
         error = error != 0 ? error : decode_moved(&reader, &decoded);
     }
     if (error == 0 && version >= STATE_VERSION_TOPOLOGY) {
         decoded.topology_version = get_varint(&reader);
         buf_append_bytes(&decoded.topology, get_sized(&reader, body_size));
     }
-    if (error == 0 && version >= STATE_VERSION_RANGES) {
+    bool has_ranges = version == STATE_VERSION_RANGES;
+    if (error == 0 && version >= STATE_VERSION_CERTIFICATES) {
+        bool is_valid = record_table_apply(&decoded.certificates, get_sized(&reader, body_size));
+        error = is_valid ? 0 : ERR_CORRUPT;
+        has_ranges = get_u8(&reader) != 0;
+    }
+    if (error == 0 && has_ranges) {
         decoded.ranges = range_state_create();
         error = range_state_decode(&reader, decoded.ranges);
     }

@@ -9,6 +9,7 @@
 #include "raft/core/types.h"
 #include "raft/replica/session.h"
 #include "raft/replica/state_machine.h"
+#include "shardctrler/certificates/record_table.h"
 #include "shardctrler/config_machine.h"
 #include "shardctrler/history.h"
 #include "shardctrler/ordered/range_state.h"
@@ -38,9 +39,11 @@ struct config_state {
     struct msg_moved *moved; /* [MSG_MOVED_MAX], oldest first; NULL: there is none */
     uint64_t topology_version;
     struct buf topology; /* encoded */
+    struct record_table certificates; /* changes only with the topology */
     struct range_state *ranges; /* NULL until the first CHANGE_RANGES */
     struct refusals refusals;
     struct roles_history roles_history; /* not encoded */
+    uint64_t withdrawal_version;        /* not encoded; see config_machine_withdrawal_version */
 };
 
 void config_state_init(struct config_state *state);

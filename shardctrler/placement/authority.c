@@ -1,8 +1,6 @@
 /* Loads, stores and reports the state that authority.h describes. */
 #include "shardctrler/placement/authority.h"
 
-enum { REPORTED_MAX = 100 };
-
 struct authority *placement__create_authority(void)
 {
     struct authority *authority = mem_calloc(1, sizeof(*authority));
@@ -19,9 +17,16 @@ static void unload(struct authority *authority)
     buf_deinit(&authority->bundle);
 }
 
+void placement__unload_authority(struct authority *authority)
+{
+    authority->version = 0;
+    authority->has_issued = false;
+}
+
 void placement__destroy_authority(struct authority *authority)
 {
     if (authority != NULL) {
+        issued_list_clear(&authority->issued);
         unload(authority);
         json_decref(authority->seen);
         free(authority);
@@ -44,6 +49,21 @@ static bool other_signs_users(const struct authority *authority)
     return authority_is_in(authority, "reissue") && !authority_has_lost_key(authority);
 }
 
+static void load_issued(const struct placement *placement, const json_t *in_section)
+{
+    struct authority *authority = placement->authority;
+    struct buf table = {0};
+    config_machine_certificates(placement->options.machine, &table);
+    issued_list_clear(&authority->issued);
+    issued_list_load(&authority->issued, buf_view(&table));
+    for (size_t i = 0; i < json_array_size(in_section); i++) {
+        issued_list_add(&authority->issued, json_incref(json_array_get(in_section, i)));
+    }
+    authority->has_issued = true;
+    authority->has_table = table.size > 0;
+    buf_deinit(&table);
+}
+
 struct authority *authority_of(const struct placement *placement)
 {
     struct authority *authority = placement->authority;
@@ -52,11 +72,15 @@ struct authority *authority_of(const struct placement *placement)
     }
     unload(authority);
     authority->version = placement->is_stale ? 0 : placement->version;
-    json_t *section = json_pack("{s:[], s:[], s:{}, s:[], s:{}, s:{}}", "retired", "handovers",
-                                "nodes", "issued", "enrolled", "unconfirmed");
+    json_t *section = json_pack("{s:[], s:[], s:{}, s:{}, s:{}}", "retired", "handovers", "nodes",
+                                "enrolled", "unconfirmed");
     (void)json_object_update_new(section,
                                  placement__section(placement, TOPOLOGY_SECTION_CERTIFICATES));
     authority->section = section;
+    if (!authority->has_issued) {
+        load_issued(placement, json_object_get(section, "issued"));
+    }
+    (void)json_object_del(section, "issued");
     struct bytes own = buf_view(&placement->topology.ca_certificate);
     struct bytes other = bytes_of_string(json_text(section, "other"));
     const struct ca_id other_id = ca_issuer_id(other);
@@ -69,13 +93,31 @@ struct authority *authority_of(const struct placement *placement)
     return authority;
 }
 
+bool authority_uses_table(const struct placement *placement)
+{
+    return placement->authority->has_table ||
+           node_members_level(placement->options.node) >= NODE_LEVEL_V0_5;
+}
+
 int authority_commit(struct placement *placement)
 {
-    placement->authority->version = 0;
-    int error = placement__set_section(placement, TOPOLOGY_SECTION_CERTIFICATES,
-                                       placement->authority->section);
+    struct authority *authority = placement->authority;
+    struct buf edits = {0};
+    authority->has_table = authority_uses_table(placement);
+    if (authority->has_table) {
+        issued_list_take_edits(&authority->issued, &edits);
+    } else {
+        (void)json_object_set_new(authority->section, "issued",
+                                  issued_list_json(&authority->issued));
+    }
+    authority->version = 0;
+    int error =
+        placement__set_section(placement, TOPOLOGY_SECTION_CERTIFICATES, authority->section);
     placement->is_stale = true; /* until the commit */
-    return error != 0 ? error : placement__commit(placement);
+    error = error != 0 ? error : placement__commit_with(placement, buf_view(&edits));
+    authority->has_issued &= error == 0;
+    buf_deinit(&edits);
+    return error;
 }
 
 struct issuer authority_signer(const struct placement *placement, bool for_user)
@@ -117,19 +159,8 @@ json_t *placement__certificates_json(const struct placement *placement)
         authority_unmanaged_node(placement, true) != NULL) {
         return json_null();
     }
-    json_t *all = authority_issued_json(placement);
-    json_t *issued = json_array();
     uint64_t omitted_count = 0;
-    for (size_t i = 0, old_count = 0; i < json_array_size(all); i++) {
-        json_t *record = json_array_get(all, i);
-        if ((json_flag(record, "needs_reissue") && old_count++ < REPORTED_MAX) ||
-            i < REPORTED_MAX) {
-            (void)json_array_append(issued, record);
-        } else {
-            omitted_count += json_uint(record, "count") != 0 ? json_uint(record, "count") : 1;
-        }
-    }
-    json_decref(all);
+    json_t *issued = authority_issued_json(placement, &omitted_count);
     const char *node = authority_lagging_node(placement);
     const char *phase = json_text(authority_of(placement)->section, "phase");
     return json_pack("{s:I, s:s, s:s, s:o, s:I}", "ca_expires_at_ms", (json_int_t)ca.expires_ms,

@@ -18,8 +18,8 @@
  *     instance             of the controllers that stored the pins; a recovery changes it
  *     recoveries           how often `instance` has changed
  *     unconfirmed          node ID -> true, if its pin is from before a recovery and may be outdated
- *     issued               [{user, serial, key, ca, expires_at_ms, host?, renewed?}], soonest first;
- *                          also summaries (authority_issued.c)
+ *     issued               the records of users' certificates (certificates/issued.h). The first
+ *                          commit at NODE_LEVEL_V0_5 moves them to the record table
  *
  * A recovery that has lost the CA's key starts in `reissue`, with the new CA as the topology's. Nodes keep
  * their certificates until `switch` or their next renewal, so that applications can get the bundle.
@@ -33,6 +33,7 @@
 #include "cluster/control/ca_bundle.h"
 #include "cluster/policy/roles.h"
 #include "server/auth/certificate.h"
+#include "shardctrler/certificates/issued.h"
 #include "shardctrler/placement/placement_internal.h"
 
 struct authority {
@@ -42,6 +43,10 @@ struct authority {
     struct ca_id node_ca;
     struct ca_id user_ca;
     json_t *ids; /* of the trusted and the retired CAs */
+
+    bool has_issued; /* the next two are loaded; unlike `section`, they outlive a commit */
+    struct issued_list issued;
+    bool has_table; /* the record table is in use */
 
     json_t *seen; /* node ID -> {certificate, ca, pin, ca_crc, pushed_ns}, from its heartbeats */
     json_t *node_keys; /* for heartbeat replies; NULL after the topology or `seen` has changed */
@@ -57,7 +62,9 @@ struct authority *authority_of(const struct placement *placement);
 bool authority_is_in(const struct authority *authority, const char *phase);
 /* Whether the phase is `reissue`, and the old CA can no longer sign. */
 bool authority_has_lost_key(const struct authority *authority);
-/* Replicates the changed `section` and topology. After an error, both are loaded again. */
+/* Whether records are replicated one by one, rather than in `section`. */
+bool authority_uses_table(const struct placement *placement);
+/* Replicates the changed `section`, `issued` and topology. After an error, all are loaded again. */
 int authority_commit(struct placement *placement) MUST_USE;
 struct issuer authority_signer(const struct placement *placement, bool for_user);
 /* Refuses the request unless the cluster has a built-in CA, and still uses it. */
@@ -92,21 +99,22 @@ int placement__check_time(struct placement *placement) MUST_USE;
  * that whose serial is the request's `replaces`. */
 int authority_record(struct placement *placement, struct request *request,
                      const char *user) MUST_USE;
-/* Adds an array of records to the section. The caller commits. If the workers' records do not fit,
- * it refuses the request and discards all changes to the section. */
+/* Adds an array of records to `issued`. The caller commits. If the workers' records do not fit,
+ * it refuses the request and discards all changes to the authority. */
 int authority_add_records(const struct placement *placement, struct request *request,
                           const json_t *records) MUST_USE;
-/* The record of a worker's certificate that is valid for the host of `address`, or NULL. */
-const json_t *authority_find_worker(const struct placement *placement, const json_t *records,
-                                    const char *address);
-/* Refuses a node's new address if there is such a record. */
+/* Whether an array of records has a worker's certificate that is valid for the host of `address`. */
+bool authority_has_worker(const struct placement *placement, const json_t *records,
+                          const char *address);
+/* Refuses a node's new address if `issued` has such a record. */
 int authority_check_unreserved(const struct placement *placement, struct request *request,
                                const char *address) MUST_USE;
 /* Retires the names (cluster/policy/user_names.h) that have a certificate, but no user. A controller
  * of 0.4.0 or a restore may have removed it. Regularly. */
 void authority_retire_names(struct placement *placement);
-/* gives the certificates that applications may depend on, as in the report, but all of them. */
-json_t *authority_issued_json(const struct placement *placement);
+/* gives the report's `issued`: the first certificates that applications may depend on, and the first
+ * that need to be reissued. *omitted_count is the number of the others. */
+json_t *authority_issued_json(const struct placement *placement, uint64_t *omitted_count);
 
 /* credentials.c */
 int placement__revoke(struct placement *placement, const struct certificate_id *id) MUST_USE;

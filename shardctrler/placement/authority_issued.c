@@ -3,8 +3,8 @@
  * Many TLS clients check only a server's host name, and none has the revocation list. So a worker's
  * certificate *reserves* its host against nodes until it expires or its CA is retired.
  *
- * Beyond RECORDS_MAX, a *summary* {ca, count, expires_at_ms, last_ms} replaces the records of one CA
- * that expire in the same month. It raises alerts and blocks a rotation like any record. */
+ * Beyond ISSUED_MAX, a summary replaces the records of one CA that expire in the same month. It
+ * raises alerts and blocks a rotation like any record. */
 #include "shardctrler/placement/authority.h"
 
 #include "cluster/policy/user_names.h"
@@ -12,241 +12,234 @@
 
 #include <openssl/crypto.h>
 
-enum { RECORDS_MAX = 4096, RECORD_BYTES_MAX = 640 };
+enum { REPORTED_MAX = 100 };
 enum { RECORDS_KEPT = 256 }; /* even if obsolete, because a clock or a revocation may be wrong */
-static_assert(RECORDS_MAX * RECORD_BYTES_MAX <= TOPOLOGY_SECTION_BYTES_MAX / 3 * 2,
+static_assert(ISSUED_MAX_V0_4 * ISSUED_RECORD_BYTES_MAX <= TOPOLOGY_SECTION_BYTES_MAX / 3 * 2,
               "pins and summaries need the rest");
+static_assert(ISSUED_MAX * ISSUED_RECORD_BYTES_MAX < ISSUED_BYTES_MAX &&
+                  (size_t)ISSUED_BYTES_MAX < NODE_COMMAND_BYTES_MAX,
+              "a restore imports all records with one request and one command");
 #define MONTH_MS         (30 * ISSUER_DAY_MS)
 #define EXPIRED_SHOWN_MS (7 * ISSUER_DAY_MS)
 
-static bool same(const json_t *a, const json_t *b, const char *field)
+static struct issued_list *list_of(const struct placement *placement)
 {
-    return strcmp(json_text(a, field), json_text(b, field)) == 0;
+    return &authority_of(placement)->issued;
 }
 
-static uint64_t expiry(const json_t *record)
+static bool reserves_host(const struct placement *placement, const struct issued *record)
 {
-    return json_uint(record, "expires_at_ms");
+    return record->host[0] != '\0' && record->expires_ms > placement__wall_ms() &&
+           !ca_ids_contain(json_object_get(placement->authority->section, "retired"), record->ca);
 }
 
-static bool is_summary(const json_t *record)
+static bool reserves(const struct placement *placement, const struct issued *record,
+                     const char *address)
 {
-    return json_uint(record, "count") != 0;
-}
-
-static uint64_t last_expiry(const json_t *record)
-{
-    return is_summary(record) ? json_uint(record, "last_ms") : expiry(record);
-}
-
-static bool is_retired(const struct placement *placement, const json_t *record)
-{
-    return ca_ids_contain(json_object_get(placement->authority->section, "retired"),
-                          json_text(record, "ca"));
-}
-
-static bool reserves_host(const struct placement *placement, const json_t *record)
-{
-    return json_text(record, "host")[0] != '\0' && expiry(record) > placement__wall_ms() &&
-           !is_retired(placement, record);
-}
-
-const json_t *authority_find_worker(const struct placement *placement, const json_t *records,
-                                    const char *address)
-{
-    const json_t *found = NULL;
+    if (!reserves_host(placement, record)) {
+        return false;
+    }
     struct servers servers = {0};
     servers_add(&servers, address);
-    for (size_t i = 0; i < json_array_size(records); i++) {
-        const json_t *record = json_array_get(records, i);
-        const struct rpc_caller worker = {.is_certified = true,
-                                          .common_name = json_text(record, "host")};
-        found =
-            reserves_host(placement, record) && servers_know(&servers, &worker) ? record : found;
-    }
+    bool is_named = servers_know(
+        &servers, &(struct rpc_caller){.is_certified = true, .common_name = record->host});
     servers_deinit(&servers);
+    return is_named;
+}
+
+bool authority_has_worker(const struct placement *placement, const json_t *records,
+                          const char *address)
+{
+    bool found = false;
+    for (size_t i = 0; i < json_array_size(records) && !found; i++) {
+        const struct issued record = issued_of_json(json_array_get(records, i));
+        found = reserves(placement, &record, address);
+    }
     return found;
 }
 
 int authority_check_unreserved(const struct placement *placement, struct request *request,
                                const char *address)
 {
-    const json_t *records = json_object_get(authority_of(placement)->section, "issued");
-    const json_t *worker = authority_find_worker(placement, records, address);
+    const struct issued_list *list = list_of(placement);
+    const struct issued *worker = NULL;
+    for (size_t i = list->records.count; worker == NULL && i-- > 0;) {
+        const struct issued *record = list->records.items[i];
+        worker = reserves(placement, record, address) ? record : NULL;
+    }
     if (worker == NULL || authority_unmanaged_node(placement, true) != NULL) {
         return 0;
     }
     return placement__refuse(request, ERR_EXISTS,
                              "worker '%.64s' has an unexpired certificate for this host; give the "
                              "node another name or address with --listen, or rotate the CA",
-                             json_text(worker, "user"));
+                             worker->user);
 }
 
-/* An expired certificate counts as renewed if its user has a later one, even for another key. */
-static bool is_needed(const json_t *record, bool has_later, const struct roles *roles)
-{
-    uint64_t now_ms = placement__wall_ms();
-    struct certificate_id id;
-    if (last_expiry(record) + EXPIRED_SHOWN_MS <= now_ms) {
-        return false;
-    }
-    if (is_summary(record)) {
-        return true;
-    }
-    if (json_flag(record, "renewed") || (has_later && expiry(record) <= now_ms) ||
-        roles_find_user(roles, json_text(record, "user")) == NULL ||
-        !certificate_id_of_serial(json_text(record, "serial"), &id)) {
-        return false;
-    }
-    id.has_key = OPENSSL_hexstr2buf_ex(id.key_hash, sizeof(id.key_hash), NULL,
-                                       json_text(record, "key"), '\0') == 1;
-    return !revocations_contain(&roles->revoked, &id);
-}
+/* ---- which records are obsolete ---- */
 
 /* A pass over the records that sets a flag for each. */
 struct survey {
-    const struct placement *placement;
-    const json_t *records;
+    const struct issued_list *list;
+    const json_t *retired;
+    uint64_t withdrawal_version;
     bool *flags;
 };
 
 /* gives the flags */
-static bool *survey_records(const struct placement *placement, const json_t *records,
+static bool *survey_records(const struct placement *placement,
                             void (*flag)(void *survey, const struct roles *roles))
 {
-    struct survey survey = {placement, records,
-                            mem_calloc(json_array_size(records) + 1, sizeof(bool))};
+    const struct authority *authority = authority_of(placement); /* before the machine is locked */
+    struct survey survey = {&authority->issued, json_object_get(authority->section, "retired"),
+                            config_machine_withdrawal_version(placement->options.machine),
+                            mem_calloc(authority->issued.records.count + 1, sizeof(bool))};
     config_machine_read_roles(placement->options.machine, flag, &survey);
     return survey.flags;
 }
 
+/* Whether the rules accept the certificate. It remembers a yes, so that most passes look up nothing. */
+static bool is_valid(const struct survey *survey, struct issued *record, const struct roles *roles)
+{
+    if (record->valid_version != 0 && record->valid_version >= survey->withdrawal_version) {
+        return true;
+    }
+    bool is_accepted = record->certificate.serial[0] != '\0' &&
+                       roles_find_user(roles, record->user) != NULL &&
+                       !revocations_contain(&roles->revoked, &record->certificate);
+    record->valid_version = is_accepted ? roles->version : 0;
+    return is_accepted;
+}
+
+/* Flags the records whose certificates an application may depend on. An expired certificate counts
+ * as renewed if its user has a later one, even for another key. */
 static void flag_needed(void *context, const struct roles *roles)
 {
     const struct survey *survey = context;
-    json_t *users = json_object();
-    for (size_t i = json_array_size(survey->records); i-- > 0;) {
-        const json_t *record = json_array_get(survey->records, i);
-        const char *user = json_text(record, "user");
-        survey->flags[i] = !is_retired(survey->placement, record) &&
-                           is_needed(record, json_flag(users, user), roles);
-        (void)json_object_set_new(users, user, json_true());
+    uint64_t now_ms = placement__wall_ms();
+    json_t *expired = json_object(); /* user -> index of its last flagged record that has expired */
+    for (size_t i = 0; i < survey->list->records.count; i++) {
+        struct issued *record = survey->list->records.items[i];
+        const json_t *earlier =
+            json_object_size(expired) > 0 ? json_object_get(expired, record->user) : NULL;
+        if (earlier != NULL) {
+            survey->flags[json_integer_value(earlier)] = false;
+        }
+        survey->flags[i] =
+            record->last_ms + EXPIRED_SHOWN_MS > now_ms &&
+            !ca_ids_contain(survey->retired, record->ca) &&
+            (record->count != 0 || (!record->is_renewed && is_valid(survey, record, roles)));
+        if (survey->flags[i] && record->count == 0 && record->expires_ms <= now_ms) {
+            (void)json_object_set_new(expired, record->user, json_integer((json_int_t)i));
+        }
     }
-    json_decref(users);
+    json_decref(expired);
 }
 
-/* gives a flag for each record: whether an application may depend on its certificate. */
-static bool *find_needed(const struct placement *placement, const json_t *records)
-{
-    (void)authority_of(placement); /* loads it before the machine is locked */
-    return survey_records(placement, records, flag_needed);
-}
+/* ---- adding records ---- */
 
-static void supersede(json_t *records, const json_t *record)
+static void supersede(struct issued_list *list, const struct issued *record)
 {
-    for (size_t i = json_array_size(records); !json_flag(record, "renewed") && i-- > 0;) {
-        json_t *other = json_array_get(records, i);
-        if (is_summary(other) || !same(record, other, "user") || !same(record, other, "key")) {
+    for (size_t i = list->records.count; !record->is_renewed && i-- > 0;) {
+        const struct issued *other = list->records.items[i];
+        if (other->count != 0 || !issued_has_same_key(record, other) ||
+            strcmp(record->user, other->user) != 0) {
             continue;
         }
-        if (json_text(other, "host")[0] != '\0' &&
-            !(same(record, other, "host") && expiry(record) >= expiry(other))) {
-            (void)json_object_set_new(other, "renewed", json_true());
+        if (other->host[0] != '\0' &&
+            !(strcmp(record->host, other->host) == 0 && record->expires_ms >= other->expires_ms)) {
+            issued_list_mark_renewed(list, i);
         } else {
-            (void)json_array_remove(records, i);
+            issued_list_remove(list, i);
         }
     }
 }
 
-static void insert(json_t *records, json_t *record)
+static void drop_one_obsolete(const struct placement *placement, struct issued_list *list)
 {
-    size_t slot = json_array_size(records);
-    while (slot > 0 && expiry(json_array_get(records, slot - 1)) > expiry(record)) {
-        slot--;
+    bool *needed = survey_records(placement, flag_needed);
+    for (size_t i = 0; i < list->records.count; i++) {
+        if (!needed[i] && !reserves_host(placement, list->records.items[i])) {
+            issued_list_remove(list, i);
+            break;
+        }
     }
-    (void)json_array_insert(records, slot, record);
-}
-
-static void drop_one_obsolete(const struct placement *placement, json_t *records)
-{
-    bool *needed = find_needed(placement, records);
-    size_t i = 0;
-    while (i < json_array_size(records) &&
-           (needed[i] || reserves_host(placement, json_array_get(records, i)))) {
-        i++;
-    }
-    (void)json_array_remove(records, i);
     free(needed);
 }
 
-static void summarize(json_t *summaries, const json_t *record)
+static void summarize(json_t *summaries, const struct issued *record)
 {
-    uint64_t count = is_summary(record) ? json_uint(record, "count") : 1;
-    uint64_t first_ms = expiry(record);
-    uint64_t last_ms = last_expiry(record);
+    uint64_t count = record->count != 0 ? record->count : 1;
+    uint64_t first_ms = record->expires_ms;
+    uint64_t last_ms = record->last_ms;
     char name[64];
-    (void)snprintf(name, sizeof(name), "%ju %.16s", (uintmax_t)(first_ms / MONTH_MS),
-                   json_text(record, "ca"));
-    const json_t *known = json_object_get(summaries, name);
-    if (known != NULL) {
-        count += json_uint(known, "count");
-        first_ms = expiry(known) < first_ms ? expiry(known) : first_ms;
-        last_ms = last_expiry(known) > last_ms ? last_expiry(known) : last_ms;
+    (void)snprintf(name, sizeof(name), "%ju %.16s", (uintmax_t)(first_ms / MONTH_MS), record->ca);
+    if (json_object_get(summaries, name) != NULL) {
+        const struct issued known = issued_of_json(json_object_get(summaries, name));
+        count += known.count;
+        first_ms = known.expires_ms < first_ms ? known.expires_ms : first_ms;
+        last_ms = known.last_ms > last_ms ? known.last_ms : last_ms;
     }
     (void)json_object_set_new(summaries, name,
-                              json_pack("{s:s, s:I, s:I, s:I}", "ca", json_text(record, "ca"),
-                                        "count", (json_int_t)count, "expires_at_ms",
-                                        (json_int_t)first_ms, "last_ms", (json_int_t)last_ms));
+                              json_pack("{s:s, s:I, s:I, s:I}", "ca", record->ca, "count",
+                                        (json_int_t)count, "expires_at_ms", (json_int_t)first_ms,
+                                        "last_ms", (json_int_t)last_ms));
 }
 
 /* Summarizes the records that expire last. False: too many records reserve a host. */
-static bool compact(const struct placement *placement, json_t *records)
+static bool compact(const struct placement *placement, struct issued_list *list, size_t count_max)
 {
+    if (list->records.count <= count_max) {
+        return true;
+    }
     size_t count = 0;
-    for (size_t i = 0; i < json_array_size(records); i++) {
-        count += !is_summary(json_array_get(records, i));
+    for (size_t i = 0; i < list->records.count; i++) {
+        count += list->records.items[i]->count == 0;
     }
     json_t *summaries = json_object();
-    for (size_t i = json_array_size(records); i-- > 0;) {
-        const json_t *record = json_array_get(records, i);
-        if (is_summary(record) || (count > RECORDS_MAX && !reserves_host(placement, record))) {
-            count -= !is_summary(record);
+    for (size_t i = list->records.count; i-- > 0;) {
+        const struct issued *record = list->records.items[i];
+        if (record->count != 0 || (count > count_max && !reserves_host(placement, record))) {
+            count -= record->count == 0;
             summarize(summaries, record);
-            (void)json_array_remove(records, i);
+            issued_list_remove(list, i);
         }
     }
     for (void *at = json_object_iter(summaries); at != NULL;
          at = json_object_iter_next(summaries, at)) {
-        insert(records, json_object_iter_value(at));
+        issued_list_add(list, json_incref(json_object_iter_value(at)));
     }
     json_decref(summaries);
-    return count <= RECORDS_MAX;
+    return count <= count_max;
 }
 
 int authority_add_records(const struct placement *placement, struct request *request,
                           const json_t *records)
 {
-    json_t *issued = json_object_get(authority_of(placement)->section, "issued");
-    if (json_array_size(records) > (size_t)2 * RECORDS_MAX) {
-        placement->authority->version = 0;
+    struct issued_list *list = list_of(placement);
+    size_t count_max = authority_uses_table(placement) ? ISSUED_MAX : ISSUED_MAX_V0_4;
+    if (json_array_size(records) > 2 * count_max) {
+        placement__unload_authority(placement->authority);
         return placement__refuse(request, ERR_INVALID, "the list of certificates is too long");
     }
     for (size_t i = 0; i < json_array_size(records); i++) {
-        supersede(issued, json_array_get(records, i));
+        const struct issued record = issued_of_json(json_array_get(records, i));
+        supersede(list, &record);
     }
-    if (json_array_size(issued) >= RECORDS_KEPT) {
-        drop_one_obsolete(placement, issued);
+    if (list->records.count >= RECORDS_KEPT) {
+        drop_one_obsolete(placement, list);
     }
     for (size_t i = 0; i < json_array_size(records); i++) {
         json_t *record = json_array_get(records, i);
         if (json_is_object(record) &&
-            json_dumpb(record, NULL, 0, JSON_COMPACT) <= RECORD_BYTES_MAX) {
-            insert(issued, record);
+            json_dumpb(record, NULL, 0, JSON_COMPACT) <= ISSUED_RECORD_BYTES_MAX) {
+            issued_list_add(list, json_incref(record));
         }
     }
-    if (compact(placement, issued)) {
+    if (compact(placement, list, count_max)) {
         return 0;
     }
-    placement->authority->version = 0;
+    placement__unload_authority(placement->authority);
     return placement__refuse(
         request, ERR_TABLE_FULL,
         "the list of workers' certificates is full; renew a certificate in its "
@@ -255,12 +248,12 @@ int authority_add_records(const struct placement *placement, struct request *req
 
 static void forget(const struct placement *placement, const char *serial)
 {
-    json_t *records = json_object_get(authority_of(placement)->section, "issued");
-    for (size_t i = json_array_size(records); i-- > 0;) {
-        const json_t *record = json_array_get(records, i);
-        if (strcmp(json_text(record, "serial"), serial) == 0 && !is_summary(record) &&
+    struct issued_list *list = list_of(placement);
+    for (size_t i = list->records.count; serial[0] != '\0' && i-- > 0;) {
+        const struct issued *record = list->records.items[i];
+        if (strcmp(record->certificate.serial, serial) == 0 && record->count == 0 &&
             !reserves_host(placement, record)) {
-            (void)json_array_remove(records, i);
+            issued_list_remove(list, i);
         }
     }
 }
@@ -292,12 +285,15 @@ int authority_record(struct placement *placement, struct request *request, const
     return error == 0 || error == ERR_UNSUPPORTED ? 0 : ERR_BUSY;
 }
 
+/* ---- reading ---- */
+
 static void flag_deleted_users(void *context, const struct roles *roles)
 {
     const struct survey *survey = context;
-    for (size_t i = 0; i < json_array_size(survey->records); i++) {
-        const char *user = json_text(json_array_get(survey->records, i), "user");
-        survey->flags[i] = user[0] != '\0' && roles_find_user(roles, user) == NULL;
+    for (size_t i = 0; i < survey->list->records.count; i++) {
+        struct issued *record = survey->list->records.items[i];
+        survey->flags[i] = !is_valid(survey, record, roles) && record->user[0] != '\0' &&
+                           roles_find_user(roles, record->user) == NULL;
     }
 }
 
@@ -307,13 +303,13 @@ void authority_retire_names(struct placement *placement)
     if (authority_of(placement)->retired_version == version) {
         return;
     }
-    json_t *records = json_incref(json_object_get(placement->authority->section, "issued"));
+    const struct issued_list *list = list_of(placement);
     struct roles roles;
     int error = 0;
-    bool *is_deleted = survey_records(placement, records, flag_deleted_users);
+    bool *is_deleted = survey_records(placement, flag_deleted_users);
     config_machine_roles_excerpt(placement->options.machine, &(struct roles_filter){0}, &roles);
-    for (size_t i = 0; i < json_array_size(records) && error == 0; i++) {
-        const char *user = json_text(json_array_get(records, i), "user");
+    for (size_t i = 0; i < list->records.count && error == 0; i++) {
+        const char *user = list->records.items[i]->user;
         if (is_deleted[i] && user_names_needs_entry(&roles, user)) {
             const struct certificate_id entry = user_names_entry(user);
             error = placement__revoke(placement, &entry);
@@ -323,29 +319,31 @@ void authority_retire_names(struct placement *placement)
     placement->authority->retired_version = error == 0 || error == ERR_TABLE_FULL ? version : 0;
     roles_deinit(&roles);
     free(is_deleted);
-    json_decref(records);
 }
 
-json_t *authority_issued_json(const struct placement *placement)
+json_t *authority_issued_json(const struct placement *placement, uint64_t *omitted_count)
 {
+    bool *needed = survey_records(placement, flag_needed);
     const struct authority *authority = authority_of(placement);
-    const json_t *records = json_object_get(authority->section, "issued");
+    bool is_reissuing = authority_is_in(authority, "reissue");
+    uint64_t now_ms = placement__wall_ms();
     json_t *array = json_array();
-    if (json_array_size(records) == 0) {
-        return array;
-    }
-    bool *needed = find_needed(placement, records);
-    for (size_t i = 0; i < json_array_size(records); i++) {
-        const json_t *record = json_array_get(records, i);
-        if (needed[i]) {
-            bool is_old = authority_is_in(authority, "reissue") &&
-                          strcmp(json_text(record, "ca"), authority->user_ca.text) != 0 &&
-                          last_expiry(record) > placement__wall_ms();
+    *omitted_count = 0;
+    for (size_t i = 0, old_count = 0; i < authority->issued.records.count; i++) {
+        const struct issued *record = authority->issued.records.items[i];
+        if (!needed[i]) {
+            continue;
+        }
+        bool is_old = is_reissuing && strcmp(record->ca, authority->user_ca.text) != 0 &&
+                      record->last_ms > now_ms;
+        if ((is_old && old_count++ < REPORTED_MAX) || json_array_size(array) < REPORTED_MAX) {
             (void)json_array_append_new(
-                array, json_pack("{s:s, s:I, s:s, s:b, s:O*}", "user", json_text(record, "user"),
-                                 "expires_at_ms", (json_int_t)expiry(record), "serial",
-                                 json_text(record, "serial"), "needs_reissue", is_old, "count",
-                                 json_object_get(record, "count")));
+                array, json_pack("{s:s, s:I, s:s, s:b, s:O*}", "user", record->user,
+                                 "expires_at_ms", (json_int_t)record->expires_ms, "serial",
+                                 json_text(record->json, "serial"), "needs_reissue", is_old,
+                                 "count", json_object_get(record->json, "count")));
+        } else {
+            *omitted_count += record->count != 0 ? record->count : 1;
         }
     }
     free(needed);

@@ -129,7 +129,7 @@ static int check_imported_workers(const struct placement *placement, struct requ
 {
     for (size_t i = 0; i < placement->topology.nodes.count; i++) {
         const char *address = placement->topology.nodes.items[i].address;
-        if (authority_find_worker(placement, json_object_get(request->body, "issued"), address)) {
+        if (authority_has_worker(placement, json_object_get(request->body, "issued"), address)) {
             return placement__refuse(request, ERR_EXISTS,
                                      "the backup's CA has certified a worker at the host of node "
                                      "%.100s; move that node",
@@ -204,7 +204,8 @@ static int import(struct placement *placement, struct request *request)
 
 static int check_reissued(const struct placement *placement, struct request *request)
 {
-    json_t *issued = authority_issued_json(placement);
+    uint64_t omitted_count = 0;
+    json_t *issued = authority_issued_json(placement, &omitted_count);
     int error = 0;
     for (size_t i = 0; i < json_array_size(issued) && error == 0; i++) {
         const json_t *record = json_array_get(issued, i);
@@ -260,11 +261,11 @@ static int export_keys(const struct placement *placement, struct request *reques
                                    json_text(section, "other"))
                        : NULL;
     (void)json_object_update_new(request->reply,
-                                 json_pack("{s:o, s:o, s:O, s:O, s:o*}", "ca_key",
+                                 json_pack("{s:o, s:o, s:O, s:o, s:o*}", "ca_key",
                                            json_of_buf(&placement->topology.ca_key), "ca",
                                            json_of_buf(&placement->topology.ca_certificate),
                                            "retired", json_object_get(section, "retired"), "issued",
-                                           json_object_get(section, "issued"), "next", next));
+                                           issued_list_json(&authority->issued), "next", next));
     (void)json_object_set(request->reply, "nodes", json_object_get(section, "nodes"));
     if (authority_has_lost_key(authority)) {
         (void)json_object_set(request->reply, "lost", json_object_get(section, "other"));

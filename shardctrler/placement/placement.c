@@ -27,6 +27,7 @@
 #include "base/log.h"
 #include "base/threads/condition.h"
 #include "base/threads/thread.h"
+#include "shardctrler/certificates/issued.h"
 #include "shardctrler/placement/moved_peers.h"
 #include "shardctrler/watch.h"
 
@@ -121,11 +122,21 @@ int placement__set_section(struct placement *placement, enum topology_section se
 
 int placement__commit(struct placement *placement)
 {
+    return placement__commit_with(placement, BYTES_EMPTY);
+}
+
+int placement__commit_with(struct placement *placement, struct bytes edits)
+{
+    enum config_command kind =
+        edits.size > 0 ? CONFIG_COMMAND_SET_TOPOLOGY_V0_5 : CONFIG_COMMAND_SET_TOPOLOGY;
     struct buf request = {0};
     placement->topology.has_format_2 = is_finalized(placement);
     put_varint(&request, placement->version);
+    if (edits.size > 0) {
+        put_sized(&request, edits);
+    }
     topology_encode(&placement->topology, &request);
-    int error = placement__propose(placement, CONFIG_COMMAND_SET_TOPOLOGY, &request);
+    int error = placement__propose(placement, kind, &request);
     placement->is_stale = error != 0;
     placement->version += error == 0;
     placement->next_round_ns = 0;
@@ -170,6 +181,7 @@ static int load_topology(struct placement *placement)
     if (error == 0) {
         struct buf bytes = {0};
         placement->version = config_machine_topology(placement->options.machine, &bytes);
+        placement__unload_authority(placement->authority);
         topology_deinit(&placement->topology);
         error = topology_decode(buf_view(&bytes), &placement->topology);
         buf_deinit(&bytes);
@@ -227,8 +239,8 @@ static void finish(struct placement *placement, struct request *request, int err
 static int serve(struct placement *placement, struct request *request)
 {
     /* A restore imports a CA together with the records of its certificates. */
-    size_t bytes_max = request->handler == placement__issue ? (size_t)TOPOLOGY_SECTION_BYTES_MAX
-                                                            : JSON_REQUEST_BYTES_MAX;
+    size_t bytes_max =
+        request->handler == placement__issue ? (size_t)ISSUED_BYTES_MAX : JSON_REQUEST_BYTES_MAX;
     int error = json_request_parse_up_to(blob_view(request->bytes), bytes_max, &request->message,
                                          &request->body);
     uint64_t cluster_id = request->message.header.cluster_id;

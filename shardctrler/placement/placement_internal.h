@@ -121,6 +121,8 @@ int placement__refuse(struct request *request, int error, const char *format, ..
     __attribute__((format(printf, 3, 4)));
 /* Replicates placement->topology. After an error, the topology is loaded again before it is used. */
 int placement__commit(struct placement *placement) MUST_USE;
+/* The same, together with edits of the records of certificates. Any edit needs NODE_LEVEL_V0_5. */
+int placement__commit_with(struct placement *placement, struct bytes edits) MUST_USE;
 /* gives a copy; an empty object if the section was never set. */
 json_t *placement__section(const struct placement *placement, enum topology_section section);
 /* The caller commits. ERR_UNSUPPORTED until the upgrade to 0.4.0 is finalized; ERR_TOO_LARGE. */
@@ -215,6 +217,8 @@ bool placement__caller_is(struct request *request, const char *address);
 
 /* authority*.c: see authority.h */
 struct authority *placement__create_authority(void);
+/* Discards its uncommitted changes, and what it has derived from the replicated state. */
+void placement__unload_authority(struct authority *authority);
 void placement__destroy_authority(struct authority *authority);
 /* Last in a heartbeat. Adds TLS files to the reply if the node's are outdated, and may commit. */
 void placement__tend_authority(struct placement *placement, struct request *request,

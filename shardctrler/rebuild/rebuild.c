@@ -157,6 +157,9 @@ int rebuild_controller(struct rebuild *rebuild)
     if (error == 0) {
         state.level = CONFIG_LEVEL;
         range_state_forget(state.ranges);
+        if (rebuild->has_new_ca) { /* they are as outdated as the survivor's CA */
+            record_table_clear(&state.certificates);
+        }
         state.balances |= state.topology_version == 0; /* as in a new cluster */
         state.applied.index++;
         state.applied.term++;

@@ -2,24 +2,28 @@
 
 Usage: users.py BUILD_DIR [--sizes=100,1000,10000] [--samples=40] [--etcd]
 
-One gRPC connection fills the cluster up to each size. Then `shardctl` adds the samples. The idle CPU time of the servers is
-measured separately and subtracted.
+One gRPC connection fills the cluster up to each size, with --etcd also with a certificate for each user.
+Then `shardctl` adds the samples. The idle CPU time of the servers is measured separately and subtracted.
 """
 import argparse
+import contextlib
 import json
 import resource
 import secrets
+import subprocess
 import sys
 import time
 from pathlib import Path
 
 import grpc
+from google.protobuf.empty_pb2 import Empty
 
 sys.path.append(str(Path(__file__).resolve().parents[1] / "support/python"))
 
 from nodes import Nodes, wait_for
 
 USER_ADD, ROLE_ADD, ROLE_GRANT = 3, 8, 10  # ChangeRolesRequest.Kind
+BUSY, NOT_LEADER = 5, 20
 IDLE_S = 3
 
 
@@ -38,11 +42,22 @@ def controller_leader(cluster):
     return next((replica["address"] for replica in replicas if replica["role"] == "leader"), None)
 
 
-def fill(cluster, names):
-    """Sends the changes without a session, so a failover loses some. The caller checks the result."""
+def fields(encoded):
+    message = Empty.FromString(encoded)
+    return {item.field_number: item.data for item in message.UnknownFields()}
+
+
+@contextlib.contextmanager
+def leader_channel(cluster):
     ca, key, certificate = ((cluster.profile / name).read_bytes() for name in ("ca.pem", "root.key", "root.pem"))
     address = wait_for(lambda: controller_leader(cluster), "the controllers have a leader")
     with grpc.secure_channel(address, grpc.ssl_channel_credentials(ca, key, certificate), [("grpc.enable_http_proxy", 0)]) as channel:
+        yield channel
+
+
+def fill(cluster, names):
+    """Sends the changes without a session, so a failover loses some. The caller checks the result."""
+    with leader_channel(cluster) as channel:
         change = channel.unary_unary("/shardkv.v1.Controller/ChangeRoles")
         for first in range(0, len(names), 64):
             batch = [name.encode() for name in names[first:first + 64]]
@@ -52,6 +67,25 @@ def fill(cluster, names):
             for step in steps:
                 for call in [change.future(request, timeout=600) for request in step]:
                     call.result()
+
+
+def certify(cluster, names):
+    """Issues a certificate to each user, or renews it. All have the same key. It follows a change of the leader."""
+    key = subprocess.check_output(["openssl", "pkey", "-pubout", "-in", cluster.profile / "root.key"], text=True, timeout=60)
+    pending = list(names)
+
+    def issue_pending():
+        with leader_channel(cluster) as channel:
+            issue = channel.unary_unary("/shardkv.v1.Controller/IssueCertificate")
+            while pending:
+                body = json.dumps({"user": pending[-1], "ttl_ms": 30 * 86400000, "public_key": key})
+                header = fields(fields(issue(field(2, body.encode()), timeout=600)).get(1, b""))
+                if header.get(1, 0) in (BUSY, NOT_LEADER):
+                    return False
+                assert header.get(1, 0) == 0, header
+                pending.pop()
+        return True
+    wait_for(issue_pending, "all users have a certificate", 900)
 
 
 def usage(cluster):
@@ -100,7 +134,9 @@ def main():
         cluster.create(3, "--shards=4")
         print(f"{'roles':>6}", *(f"{title:>16}" for title in ("shardctl ms", "controllers ms", "other servers ms", "written KiB", "idle % of core")))
         for size in map(int, options.sizes.split(",")):
-            fill(cluster, [secrets.token_hex(6) for _ in range(size - await_rules(cluster)["roles"])])
+            names = [secrets.token_hex(6) for _ in range(size - await_rules(cluster)["roles"])]
+            fill(cluster, names)
+            certify(cluster, names if options.etcd else [])
             status = await_rules(cluster)
             if min(status["roles"], status["users"]) < size:
                 sys.exit(f"the cluster accepted only {status['users']} users and {status['roles']} roles")

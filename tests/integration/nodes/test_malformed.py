@@ -14,6 +14,7 @@ from nodes import wait_for
 from test_ca import create_alone, create_key, issue
 
 BUSY, DENIED, TABLE_FULL = 5, 15, 54
+TRACKED = 24576  # certificates
 # No string is a host name or an absolute path, so the servers contact nothing and write nowhere else.
 VALUES = (None, True, 0, -1, 2**32, 2**63 - 1, -2**63, 1e308, "", "%s%n ", "é" * 300, " " + "é" * 300, "? " * 9000,
           [], [None, 1, [], {}], {}, {"": None})
@@ -232,9 +233,9 @@ class Malformed(NodesTest):
     def test_CertificateLimit(self):
         """Only the certificates that exceed the limit are from an old CA."""
         late_ms = 2**42
-        self.import_records(4100, lambda number: {"ca": "00", "expires_at_ms": late_ms + number} if number >= 4095 else {})
-        self.assertIn("5 untracked certificates (old CA)\nand 3996 more", self.nodes.ctl("cert", "rotate", "begin"))
-        self.assertEqual(self.nodes.report()["certificates"]["issued"][-1]["expires_at_ms"], late_ms + 4095)
+        self.import_records(TRACKED + 4, lambda number: {"ca": "00", "expires_at_ms": late_ms + number} if number >= TRACKED - 1 else {})
+        self.assertIn(f"5 untracked certificates (old CA)\nand {TRACKED - 100} more", self.nodes.ctl("cert", "rotate", "begin"))
+        self.assertEqual(self.nodes.report()["certificates"]["issued"][-1]["expires_at_ms"], late_ms + TRACKED - 1)
         self.assert_fails(self.nodes.run("cert", "rotate", "finish"), 1, "too many certificates")
         backup = (f"{self.nodes.work}/backup", create_key(self.nodes))
         self.nodes.ctl("backup", *backup)
@@ -251,10 +252,10 @@ class Malformed(NodesTest):
             return {record["host"]: record["serial"] for record in issued if "host" in record}
         certify(0)
         certify(1, replaces=reserved()["worker-0.invalid"])
-        self.import_records(4092, lambda number: {"host": f"imported-{number}.invalid"})
+        self.import_records(TRACKED - 4, lambda number: {"host": f"imported-{number}.invalid"})
         replies = [certify(number) for number in range(2, 5)]
         self.assertEqual((replies[-1].code, replies[-1].body), (TABLE_FULL, {}))
-        self.assertEqual(len(reserved()), 4096)
+        self.assertEqual(len(reserved()), TRACKED)
         self.assertEqual(certify(0).code, 0)  # a renewal
         issue(self.nodes, "root")
 

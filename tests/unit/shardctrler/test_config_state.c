@@ -673,6 +673,40 @@ static void test_topology_is_swapped_by_version_and_survives_a_snapshot(void **s
     buf_deinit(&without);
 }
 
+static int edit_certificates(struct fixture *fixture, uint64_t version, struct bytes edits)
+{
+    struct buf body = {0};
+    put_varint(&body, version);
+    put_sized(&body, edits);
+    buf_append_bytes(&body, bytes_of_string("topology"));
+    int error = run(fixture, CONFIG_COMMAND_SET_TOPOLOGY_V0_5, buf_view(&body)).header.error;
+    buf_deinit(&body);
+    return error;
+}
+
+static void test_certificates_change_with_the_topology_and_survive_a_snapshot(void **state)
+{
+    struct fixture *fixture = *state;
+    raise_level(fixture, CONFIG_LEVEL_V0_2);
+    assert_int_equal(edit_certificates(fixture, 0, bytes_of("\2\1b\1\1a\3\1c", 9)), 0);
+    assert_int_equal(edit_certificates(fixture, 0, bytes_of("\1\0", 2)), ERR_VERSION_MISMATCH);
+    assert_int_equal(edit_certificates(fixture, 1, bytes_of("\1\0\4\7d", 5)), ERR_INVALID);
+    assert_int_equal(edit_certificates(fixture, 1, bytes_of("\2\0\4\1d", 5)), 0);
+    assert_int_equal(set_topology(fixture, 2, "last"), 0);
+
+    for (int has_ranges = 0; has_ranges < 2; has_ranges++) {
+        struct buf bytes = {0};
+        fixture->state.ranges = has_ranges ? range_state_create() : NULL;
+        config_state_encode(&fixture->state, &bytes);
+        assert_int_equal(config_state_decode(buf_view(&bytes), &fixture->state), 0);
+        assert_int_equal(fixture->state.ranges != NULL, has_ranges);
+        buf_clear(&bytes);
+        record_table_encode(&fixture->state.certificates, &bytes);
+        assert_true(bytes_equal(buf_view(&bytes), bytes_of("\1\1a\3\1c\4\1d", 9)));
+        buf_deinit(&bytes);
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -713,6 +747,8 @@ int main(void)
             test_restore_gives_up_nothing_that_was_not_named_or_is_newer, setup, teardown),
         cmocka_unit_test_setup_teardown(test_encode_decode_keeps_everything_and_any_flip_is_found,
                                         setup, teardown),
+        cmocka_unit_test_setup_teardown(
+            test_certificates_change_with_the_topology_and_survive_a_snapshot, setup, teardown),
         cmocka_unit_test_setup_teardown(test_topology_is_swapped_by_version_and_survives_a_snapshot,
                                         setup, teardown),
     };

@@ -108,6 +108,7 @@ static void test_controller_opcodes_keep_their_numbers(void **state)
     assert_int_equal(CONFIG_COMMAND_CHANGE_JOBS, 16);
     assert_int_equal(CONFIG_COMMAND_CHANGE_ROLES, 32);
     assert_int_equal(CONFIG_COMMAND_CHANGE_ROLES_V0_5, 33);
+    assert_int_equal(CONFIG_COMMAND_SET_TOPOLOGY_V0_5, 49);
 }
 
 static void test_kv_opcodes_keep_their_numbers_and_no_others_are_decoded(void **state)
