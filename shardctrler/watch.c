@@ -34,6 +34,9 @@ struct watcher {
     enum roles_reader reader;
     uint64_t next_number;
     uint64_t roles_version; /* sent */
+    /* The first change also travels as all rules. If the controllers' disks were reverted, a peer may
+     * give the watcher changes that they have lost, and no delta would continue those. */
+    bool has_had_change;
     const struct rpc_caller *caller;
 };
 
@@ -144,7 +147,7 @@ static bool advance_roles(struct watch_hub *hub, struct watcher *watcher)
         return true;
     }
     struct buf roles = {0};
-    if (watcher->reader < ROLES_READER_DELTAS || watcher->roles_version == 0 ||
+    if (watcher->reader < ROLES_READER_DELTAS || !watcher->has_had_change ||
         !config_machine_roles_deltas(hub->machine, watcher->roles_version, &roles)) {
         config_machine_roles(hub->machine, watcher->format, &roles);
     }
@@ -161,6 +164,7 @@ static bool advance_roles(struct watch_hub *hub, struct watcher *watcher)
     uint64_t version = roles_message_version(buf_view(&roles));
     struct msg_watch_response response = {.roles = buf_view(&roles)};
     bool sent = send_response(watcher, &response) == 0;
+    watcher->has_had_change |= sent && watcher->roles_version != 0;
     watcher->roles_version = sent ? version : watcher->roles_version;
     buf_deinit(&roles);
     return sent;

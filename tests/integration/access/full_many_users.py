@@ -1,5 +1,6 @@
 """A cluster with more users, roles and certificates than 0.4.0 allowed. Usage: full_many_users.py BUILD_DIR"""
 import json
+import queue
 import secrets
 import sys
 import unittest
@@ -7,11 +8,13 @@ from pathlib import Path
 
 sys.path += [str(Path(__file__).resolve().parents[2] / path) for path in ("bench", "support/python")]
 
+import grpc
 from nodes import Nodes
-from users import await_rules, certify, fill
+from users import await_rules, certify, controller_leader, field, fields, fill
 
 COUNT = 4200
 
+DELTA = 0x81  # ROLES_UPDATE_DELTA
 
 
 def create_alone(cluster):
@@ -61,6 +64,24 @@ class ManyUsers(unittest.TestCase):
 
         new.ctl("cert", "rotate", "begin")
         self.assertRegex(new.run("--timeout=30s", "cert", "rotate", "finish").stderr, r"user 'u\d+' has a certificate of the old CA")
+
+    def test_first_change_on_a_watch_carries_all_rules(self):
+        """Otherwise a server that is ahead of reverted controllers would ignore their changes."""
+        cluster = self.enterContext(Nodes(sys.argv[1]))
+        create_alone(cluster)
+        credentials = grpc.ssl_channel_credentials(*((cluster[1].data / "tls" / name).read_bytes()
+                                                     for name in ("ca.pem", "node.key", "node.pem")))
+        channel = self.enterContext(grpc.secure_channel(controller_leader(cluster), credentials, [("grpc.enable_http_proxy", 0)]))
+        requests = queue.Queue()
+        self.addCleanup(requests.put, None)
+        requests.put(field(3, 1) + field(4, 1) + field(38, 2))  # latest_only, with_roles, ROLES_READER_DELTAS
+        responses = channel.stream_stream("/shardkv.v1.Controller/Watch")(iter(requests.get, None), timeout=120)
+        rules = filter(None, (fields(response).get(3) for response in responses))
+        are_deltas = []
+        for number in range(3):
+            are_deltas.append(next(rules)[0] == DELTA)
+            cluster.ctl("role", "add", f"r{number}")
+        self.assertEqual(are_deltas, [False, False, True])
 
     def test_rules_reach_every_server_and_survive_a_restart(self):
         cluster = self.enterContext(Nodes(sys.argv[1]))
