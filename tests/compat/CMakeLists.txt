@@ -38,6 +38,8 @@ skv_test(cluster.ReleasedSecureNodes integration TIMEOUT 600 LABELS normal-prior
     COMMAND ${here}/released_secure_nodes_test.sh ${bin} ${PROJECT_SOURCE_DIR})
 skv_test(nodes.UpgradeFromLastRelease integration TIMEOUT 600 LABELS normal-priority ${with_0_4}
     COMMAND ${PYTHON3} ${here}/../integration/nodes/test_upgrade.py ${build} Upgrade.test_UpgradeAndRollBack)
+skv_test(access.UpgradeFromLastRelease full TIMEOUT 900 LABELS normal-priority ${with_0_4}
+    COMMAND ${PYTHON3} -B ${here}/test_access_rules_0_4.py ${build})
 skv_test(nodes.UpgradeCa full TIMEOUT 600 LABELS normal-priority ${with_0_3}
     COMMAND ${PYTHON3} ${here}/../integration/nodes/test_upgrade.py ${build} Upgrade.test_UpgradeCa)
 skv_test(nodes.UpgradeKeys full TIMEOUT 600 LABELS normal-priority ${with_0_3}
