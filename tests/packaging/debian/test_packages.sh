@@ -60,6 +60,7 @@ for name in shardkv shardctl libshardkv0 libshardkv-dev python3-shardkv; do
 done
 bin=$root/usr/bin
 lib=$(dirname "$(find "$root" -name libshardkv.so.0)")
+expect 0 "Build ID" readelf --notes "$bin/shardkv"
 for script in certs.sh rolling.sh; do
     "$root/usr/share/doc/shardctl/examples/$script" --help >/dev/null || fail "$script of the package does not run"
 done
