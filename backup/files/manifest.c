@@ -20,7 +20,7 @@ static const char moments[] = "each shard as of one moment";
 /* Of the largest manifest there can be: a file that is longer is none, and need not be read. */
 enum {
     LINE_BYTES_MAX = 1024,
-    CA_BYTES_MAX = 8 * 1024 * 1024, /* a topology section, escaped */
+    CA_BYTES_MAX = 16 * 1024 * 1024, /* with the records of its certificates, escaped */
     MANIFEST_BYTES_MAX = (SHARD_COUNT_MAX + 2) * LINE_BYTES_MAX + 2 * ROLES_BYTES_MAX +
                          CA_BYTES_MAX + 2 * SHARD_MAP_KEY_BYTES_MAX
 };
