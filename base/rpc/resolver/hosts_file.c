@@ -13,6 +13,7 @@ static const char *match_line(char *line, const char *name, size_t name_size)
 {
     static const char blanks[] = " \t\r\n";
     char *rest = NULL;
+    /* NOLINTNEXTLINE(clang-analyzer-security.ArrayBound): strcspn() stays within the string */
     line[strcspn(line, "#")] = '\0';
     const char *ip = strtok_r(line, blanks, &rest);
     for (const char *word; ip != NULL && (word = strtok_r(NULL, blanks, &rest)) != NULL;) {

@@ -21,6 +21,7 @@ static void decode_pem(const char *pem, struct buf *out)
     static const char digits[] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     uint32_t bits = 0;
     uint32_t count = 0;
+    /* NOLINTNEXTLINE(clang-analyzer-security.ArrayBound): strcspn() stays within the string */
     for (const char *at = pem + strcspn(pem, "\n"); *at != '\0' && *at != '-'; at++) {
         const char *digit = strchr(digits, *at);
         if (digit != NULL) {

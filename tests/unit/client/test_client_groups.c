@@ -1,4 +1,5 @@
 /* The clients that scans and snapshots keep for each group. */
+#include "base/assert.h"
 #include "unit/client/router_fixture.h"
 
 #include "client/client_internal.h"
@@ -34,6 +35,7 @@ static int reserve_address(char address[ADDRESS_BYTES_MAX])
     struct sockaddr_in bound = {.sin_family = AF_INET, .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
     socklen_t size = sizeof(bound);
     int fd = socket(AF_INET, SOCK_STREAM, 0);
+    ASSERT(fd >= 0);
     assert_int_equal(bind(fd, (struct sockaddr *)&bound, size), 0);
     assert_int_equal(getsockname(fd, (struct sockaddr *)&bound, &size), 0);
     (void)snprintf(address, ADDRESS_BYTES_MAX, "127.0.0.1:%u", ntohs(bound.sin_port));

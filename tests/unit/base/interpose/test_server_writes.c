@@ -1,4 +1,5 @@
 /* Coalesced writes, observed through the counters of a loopback TCP connection. */
+#include "base/assert.h"
 #include "base/interpose/server_writes.h"
 #include "support/base_test.h"
 
@@ -17,6 +18,7 @@ static void test_burst_is_coalesced_and_flush_sends_it(void **state)
     const int on = 1;
     int listener = socket(AF_INET, SOCK_STREAM, 0);
     int sender = socket(AF_INET, SOCK_STREAM, 0);
+    ASSERT(listener >= 0 && sender >= 0);
     assert_int_equal(bind(listener, (struct sockaddr *)&address, size), 0);
     assert_int_equal(listen(listener, 1), 0);
     assert_int_equal(getsockname(listener, (struct sockaddr *)&address, &size), 0);

@@ -1,6 +1,7 @@
 /* Which connections a gate closes, on loopback. */
 #include "support/base_test.h"
 
+#include "base/assert.h"
 #include "base/clock.h"
 #include "base/limits/port_gate.h"
 
@@ -40,6 +41,7 @@ static int add(uint32_t host)
     socklen_t size = sizeof(address);
     int listener = sockets[socket_count++] = socket(AF_INET, SOCK_STREAM, 0);
     int connection = sockets[socket_count++] = socket(AF_INET, SOCK_STREAM, 0);
+    ASSERT(listener >= 0 && connection >= 0);
     assert_int_equal(bind(listener, (struct sockaddr *)&address, size), 0);
     assert_int_equal(listen(listener, 1), 0);
     assert_int_equal(getsockname(listener, (struct sockaddr *)&address, &size), 0);

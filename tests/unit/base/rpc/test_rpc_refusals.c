@@ -1,3 +1,4 @@
+#include "base/assert.h"
 #include "base/clock.h"
 #include "base/limits/budget.h"
 #include "base/rpc/limits/intake.h"
@@ -29,10 +30,12 @@ static struct connection open_connection(void)
     struct sockaddr *any = (struct sockaddr *)&address;
     socklen_t size = sizeof(address);
     int listener = socket(AF_INET, SOCK_STREAM, 0);
+    ASSERT(listener >= 0);
     assert_int_equal(bind(listener, any, size), 0);
     assert_int_equal(listen(listener, 1), 0);
     assert_int_equal(getsockname(listener, any, &size), 0);
     struct connection connection = {.client = socket(AF_INET, SOCK_STREAM, 0)};
+    ASSERT(connection.client >= 0);
     assert_int_equal(connect(connection.client, any, size), 0);
     connection.server = accept(listener, any, &size);
     assert_true(connection.server >= 0);
