@@ -37,11 +37,17 @@ use_packages() {
     shardctl put greeting hello
 
     echo "== a cluster from the examples"
+    local certs=(/usr/share/doc/shardctl/examples/certs.sh --dir /root/certs)
+    "${certs[@]}" authority
+    "${certs[@]}" server a 127.0.0.1
+    "${certs[@]}" client root
+    install -g shardkv -m 640 /root/certs/{ca.pem,a.pem,a.key} /etc/shardkv
     copy_example shardctrler.conf shardctrler
     copy_example group.conf 1
     start_unit shardctrler.service shardctrler
     start_unit shardkv@.service 1
     export SHARDKV_CONTROLLERS=127.0.0.1:7000 SHARDKV_CLUSTER=prod
+    export SHARDKV_TLS_CA=/root/certs/ca.pem SHARDKV_TLS_CERT=/root/certs/root.pem SHARDKV_TLS_KEY=/root/certs/root.key
     until shardctl join 1=127.0.0.1:7100 --wait; do
         [ $SECONDS -lt 60 ] || fail "the group cannot join: $(tail -n 3 /tmp/*.log)"
         sleep 0.2
@@ -102,6 +108,6 @@ cp "$1"/*.deb "$0" "$root/packages"
 rm -f "$root"/packages/*-dbgsym_*.deb # they would bring nothing to test, and keep the others from being purged
 echo "== install"
 quietly "${inside[@]}" chroot "$root" sh -c \
-    'apt-get update && apt-get install -y --no-install-recommends systemd iproute2 /packages/*.deb'
+    'apt-get update && apt-get install -y --no-install-recommends systemd iproute2 openssl /packages/*.deb'
 "${inside[@]}" --net chroot "$root" "/packages/$(basename "$0")" --inside
 echo "packages: installed, checked, used and purged"
