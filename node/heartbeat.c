@@ -390,10 +390,7 @@ static uint64_t exchange(struct agent *agent, json_t *faults)
     if (error != 0) {
         return take_failure(agent, error, call.text);
     }
-    if (!agent->was_in_contact) {
-        log_event(LOG_INFO, "node.ready", "address=%s cluster=%s", agent->address,
-                  json_text(call.reply, "cluster"));
-    }
+    bool is_first_contact = !agent->was_in_contact;
     agent->was_in_contact = true;
     agent__take_node_keys(agent, call.reply);
     agent__record_fingerprint(agent);
@@ -404,6 +401,10 @@ static uint64_t exchange(struct agent *agent, json_t *faults)
     node_backups_follow(agent->backups, call.reply);
     supervisor_set_runs_backups(agent->supervisor, node_backups_has_runner(agent->backups));
     (void)!agent__save_state(agent);
+    if (is_first_contact) { /* only now, so that a node that was ready can crash and move */
+        log_event(LOG_INFO, "node.ready", "address=%s cluster=%s", agent->address,
+                  json_text(call.reply, "cluster"));
+    }
     uint64_t interval_ms = json_uint(call.reply, "interval_ms");
     pthread_mutex_lock(&agent->mutex);
     json_decref(agent->contact);
