@@ -4,6 +4,7 @@ import signal
 import ssl
 import struct
 import unittest
+import urllib.error
 import urllib.request
 
 from etcd_client import Etcd
@@ -45,8 +46,10 @@ class Node(unittest.TestCase):
         node.flags += [f"--redis-listen={node.host}:{redis_port}", f"--metrics=127.0.0.1:{metrics_port}"]
         nodes.create(1, "--replicas=1")
         etcdctl(nodes.url(1), "put", "a", "1", tls=nodes.root_tls)
-        with self.assertRaises(OSError):
-            get(nodes.url(1) + "/version", ssl.create_default_context(cafile=nodes.root_tls[0]))
+        read = urllib.request.Request(nodes.url(1) + "/v3/kv/range", b'{"key": "YQ=="}')
+        with self.assertRaises(urllib.error.HTTPError) as refusal:
+            get(read, ssl.create_default_context(cafile=nodes.root_tls[0]))
+        self.assertEqual(refusal.exception.code, 401)
         samples = [f'shardkv_{name}_clients{{group="{name}",server="{name}"}}' for name in ("etcd", "redis")]
         wait_for(lambda: all(sample in get(f"http://127.0.0.1:{metrics_port}/metrics") for sample in samples), "the metrics")
         for name in ("gateway.conf", "etcd-gateway.conf"):
