@@ -235,6 +235,8 @@ def named_metrics_exist(told):
     for path in ("node/observability.c", "node/web/cluster_metrics.c"):  # this cluster has no nodes
         with open(f"{SOURCE}/{path}", encoding="utf-8") as file:
             there.update(re.findall(r'"(shardkv_\w+)"', file.read()))
+    with open(f"{SOURCE}/gateway/etcd/log/keyspace.c", encoding="utf-8") as file:  # nor a gateway
+        there.update("shardkv_" + name for name in re.findall(r"(?m)^METRIC\((\w+), GAUGE", file.read()))
     for path, least in (("deploy/watch/dashboard.json", 25), ("deploy/watch/dashboard-nodes.json", 10),
                         ("deploy/watch/alerts.yml", 10), ("docs/operations/monitor.md", 10)):
         with open(f"{SOURCE}/{path}", encoding="utf-8") as file:

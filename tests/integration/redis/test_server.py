@@ -98,6 +98,7 @@ class Commands(unittest.TestCase):
         self.assertEqual(self.client("COMMAND", "DOCS")[::2], [entry[0] for entry in ours])
         with redis.client() as reference:
             theirs = {entry[0]: entry for entry in reference("COMMAND")}
+        theirs[b"zrank"][1] = theirs[b"zrevrank"][1] = -3  # since Redis 7.2 added WITHSCORE
         own = {entry[0] for entry in ours} - theirs.keys()
         self.assertEqual({name.decode().upper() for name in own}, NEWER | {"IMPORT", "WAITAOF"})
         for entry in (entry for entry in ours if entry[0] not in own):

@@ -58,7 +58,8 @@ def differs_by_design(command):
     has_long_key = any(isinstance(key, bytes) and len(key) > KEY_BYTES_MAX for key in arguments[:1])
     inspects_object = name == "OBJECT" and len(arguments) == 2 and arguments[1] != "MISSING"
     saturates_minimum = name == "BITFIELD" and {"SAT", "SET", -2**63} <= set(arguments)
-    return has_long_key or inspects_object or saturates_minimum
+    may_rank_with_score = name in ("ZRANK", "ZREVRANK") and len(arguments) > 2  # Redis 7.0 has no WITHSCORE
+    return has_long_key or inspects_object or saturates_minimum or may_rank_with_score
 
 
 class Values:
