@@ -113,7 +113,7 @@ class Install(unittest.TestCase):
             mapped = run(python, "-c", USER, SHARDKV_CONTROLLERS=cluster.controllers).split()
         self.assertIn("shardkv-libssl", " ".join(mapped))
         outside = {os.path.basename(path).split(".")[0] for path in mapped if "/shardkv.libs/" not in path}
-        self.assertLessEqual(outside, {"libstdc++", "libgcc_s", "libm"})
+        self.assertLessEqual(outside, {"libstdc++", "libgcc_s", "libm", "libdl"})  # some builds of libstdc++ need glibc's libdl
 
     def test_editable(self) -> None:
         library = os.path.realpath(f"{BUILD}/lib/libshardkv.so.0")
