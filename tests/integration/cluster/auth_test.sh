@@ -215,7 +215,7 @@ probe 8 server
 # ---- a sorted load writes the rows before a forbidden one, also without read permission
 
 { seq -f 'k/sorted%g=v' 200 && echo forbidden=v; } >"$work/sorted.env"
-refuse 1 "line 201: & permission denied" writer load --ingest=always --outstanding=4 "$work/sorted.env"
+refuse 1 "line 201: & has no permission to write 'forbidden'" writer load --ingest=always --outstanding=4 "$work/sorted.env"
 [ "$(as_root count k/sorted)" = 200 ] || fail "rows before the forbidden one are missing"
 refuse 4 "not found" root get forbidden
 
@@ -234,7 +234,7 @@ trap '' PIPE # it may end at the first that is refused
 for i in $(seq 102 140); do row "$i" 8000; done 2>/dev/null
 exec 9>&-
 wait $loading && fail "rows were loaded without the right to"
-grep -q "permission denied" "$work/load.err" || fail "load does not say why: $(head -1 "$work/load.err")"
+grep -q "user 'writer' has no permission to write" "$work/load.err" || fail "load does not say why: $(head -1 "$work/load.err")"
 refuse 4 "not found" root get k/140
 
 # ---- the audit log: what happened, and no secret
