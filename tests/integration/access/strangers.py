@@ -44,7 +44,16 @@ def serves_redis(address, tls):
     return reply.startswith(b":") or guess.startswith(b"+OK") or (tls is None and reply.startswith(b"-NOAUTH"))
 
 
-PROBES = {"grpc": (serves_grpc, "h2"), "http": (serves_http, "http/1.1"), "redis": (serves_redis, "redis")}
+def serves_etcd(address, tls):
+    """Clients with a password have no certificate, so a handshake proves nothing. In plaintext, any reply counts."""
+    body = b'{"key": "YQ=="}'
+    request = b"POST /v3/kv/range HTTP/1.1\r\n%sContent-Length: %d\r\n\r\n%s"
+    replies = [exchange(address, request % (header, len(body), body), tls) for header in (b"", b"Authorization: root.%s\r\n" % (b"0" * 64))]
+    return any(reply[8:12] == b" 200" or (tls is None and reply.startswith(b"HTTP/")) for reply in replies)
+
+
+PROBES = {"grpc": (serves_grpc, "h2"), "http": (serves_http, "http/1.1"), "redis": (serves_redis, "redis"),
+          "etcd": (serves_etcd, "http/1.1")}
 
 
 def serves(address, kind, certificate=None):

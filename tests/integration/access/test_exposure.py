@@ -135,10 +135,10 @@ class Exposure(unittest.TestCase):
 
     def test_gateways(self):
         listen = tls_flags("server", "--listen-tls")
-        for kind, tls, listen_tls, anonymous, insecure in itertools.product(("redis", "grpc"), BOTH, (0, 2, 3), BOTH, BOTH):
-            if kind == "grpc" and (anonymous if listen_tls == 3 else tls and not anonymous):
+        for kind, tls, listen_tls, anonymous, insecure in itertools.product(("redis", "etcd"), BOTH, (0, 2, 3), BOTH, BOTH):
+            if kind == "etcd" and (anonymous if listen_tls == 3 else tls and not anonymous):
                 continue  # the etcd gateway refuses these flags at any address
-            command = [BIN / ("shardkv-redis" if kind == "redis" else "shardkv-etcd"), "--listen=0.0.0.0:7000", *self.clusters[tls],
+            command = [BIN / f"shardkv-{kind}", "--listen=0.0.0.0:7000", *self.clusters[tls],
                        *listen[3 - listen_tls:], *when(anonymous, "--allow-anonymous"), *when(insecure, "--insecure")]
             protected = listen_tls == 3 or (kind == "redis" and listen_tls == 2 and tls and not anonymous)
             self.check(command, {7000: kind}, set() if protected else {7000} if insecure else REFUSED)
@@ -161,7 +161,7 @@ class Exposure(unittest.TestCase):
         node = [BIN / "shardkv", "node", "--data=data", "--memory=1GiB", "--cpu-priority=0"]
         for flag in (f"--listen={HOST}", *listeners):
             self.check([*node, flag], {}, REFUSED)
-        kinds = {7400: "grpc", 7402: "grpc", 7403: "grpc", 7580: "http", 7581: "http", 6379: "redis", 2379: "grpc"}
+        kinds = {7400: "grpc", 7402: "grpc", 7403: "grpc", 7580: "http", 7581: "http", 6379: "redis", 2379: "etcd"}
         self.check([*node, f"--listen={HOST}", *listeners, "--insecure"], kinds, set(kinds))
         token = f"--token={secrets.token_hex(16)}"
         for insecure in BOTH:
