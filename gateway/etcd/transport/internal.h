@@ -72,7 +72,7 @@ struct etcd_connection {
     struct byte_queue input, output;
     struct charge charge; /* to its address, and to its user once it is admitted */
     ARRAY(struct etcd_login *) logins;
-    time_t renewal_s;       /* Unix time shortly before its certificate expires; 0: none */
+    time_t renewal_s;       /* cluster time shortly before its certificate expires; 0: none */
     const char *retirement; /* why it closes after its last call, or NULL */
     uint64_t turn;          /* the iteration of the loop that `turn_ns` belongs to */
     uint64_t turn_ns;       /* spent on its requests */

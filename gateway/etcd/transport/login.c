@@ -1,6 +1,6 @@
 /* The logins of a connection. The first is that of its certificate, or of the lack of one. Each token
  * that its calls present gets another, because a proxy can carry the calls of several users. */
-#include "base/clock.h"
+#include "base/node/link.h"
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/etcd/log/keyspace.h"
 #include "gateway/etcd/transport/internal.h"
@@ -17,7 +17,7 @@ enum {
 
 static time_t now_s(void)
 {
-    return (time_t)(clock_wall_ns(clock_system()) / NS_PER_S);
+    return (time_t)(node_link_time_ms(clock_system()) / 1000);
 }
 
 /* A client that connects within the margin would only come back with the same certificate. */

@@ -51,6 +51,7 @@ class ManyUsers(unittest.TestCase):
         key.touch(0o600)
         key.write_text(secrets.token_hex(32))
         backup = (f"{old.work}/backup", f"--key-file={key}")
+        await_rules(old)
         old.ctl(f"--token-file={token}", "put", f"{{{names[-1]}}}key", "value")
         old.ctl("backup", *backup)
         old.ctl("backup", "verify", *backup)

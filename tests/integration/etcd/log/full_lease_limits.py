@@ -27,6 +27,7 @@ class Leases(LogCase):
         self.assertEqual(client.Range(**prefix(b"k"), count_only=True).count, 0)
 
     def test_a_lease_larger_than_the_overdraft_is_revoked_at_a_full_quota(self):
+        self.ctl("etcd", "create", "default", "--retention=manual")  # otherwise a compaction would make room
         writer, follower = self.connect(), self.connect()
         lease = writer.LeaseGrant(TTL=600).ID
         keys = attach(writer, lease, 3000, 1000)
