@@ -31,8 +31,7 @@ static const struct flag flags[] = {
      "the target, which must be unused"},
     {"follow", FLAG_BOOL, &options.follows, 0, 0, false, NULL, NULL,
      "keep copying changes and print the lag, until SIGUSR1 requests the cut-over"},
-    {"quiet-time", FLAG_DURATION, &quiet_ns, 100 * NS_PER_MS, 3600 * NS_PER_S, false, NULL,
-     "TIME",
+    {"quiet-time", FLAG_DURATION, &quiet_ns, 100 * NS_PER_MS, 3600 * NS_PER_S, false, NULL, "TIME",
      "how long the source must have had no write or lease renewal before the cut-over, instead of "
      "5s to 40s according to its clients' intervals"},
     {"source-lost", FLAG_BOOL, &options.is_source_lost, 0, 0, false, NULL, NULL,
