@@ -11,13 +11,19 @@ import sys
 import time
 from pathlib import Path
 
+import grpc
 from catch_up import cpu_s
 from etcd_client import Etcd
 from etcd_gateway import EtcdNodes
-from log_case import error_of
 from nodes import wait_for
 
 PERIOD_S = 10
+
+
+def can_write(client):
+    with contextlib.suppress(grpc.RpcError):
+        return client.Put(key=b"a").header.revision > 0
+    return False
 
 
 def report(label, nodes):
@@ -38,7 +44,7 @@ def main():
         def connect(number, made):
             address = nodes.url(number).removeprefix("https://")
             client = stack.enter_context(Etcd(address, made["ca"], made["certificate"], made["key"]))
-            wait_for(lambda: not error_of(client.Put, key=b"a"), "the keyspace is served")
+            wait_for(lambda: can_write(client), "the keyspace is served")
             return client
 
         def watch(client):
