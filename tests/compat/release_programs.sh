@@ -1,17 +1,12 @@
 #!/usr/bin/env bash
-# Builds the servers and shardctl of the first release from this repository's history, for tests that begin with them.
+# Builds the programs of the last release from this repository's history, for tests that begin with them.
 #   release_programs.sh SOURCE_DIR BUILD_DIR [COMPILER_LAUNCHER]     the programs are in BUILD_DIR/bin
-# RELEASE_COMMIT in the environment names another release, and RELEASE_CFLAGS replaces -O1.
+# RELEASE_CFLAGS in the environment replaces -O1.
 # 77: the history is not here, as in an archive of the source or a shallow clone.
 set -euo pipefail
-release=${RELEASE_COMMIT:-6cb13a0}
+release=efb95932
 source=$1 build=$2 launcher=${3:-}
-programs=(shardctl shardctrler shardkv)
-for gateway in shardkv-redis shardkv-etcd; do
-    if git -C "$source" grep -q "NAME $gateway" "$release" -- "*CMakeLists.txt" 2>/dev/null; then
-        programs+=("$gateway")
-    fi
-done
+programs=(shardctl shardctrler shardkv shardkv-redis shardkv-etcd)
 [ -x "$build/bin/${programs[-1]}" ] && exit 0
 git -C "$source" cat-file -e "$release^{commit}" 2>/dev/null || {
     echo "SKIP: commit $release is not in the git history"

@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# Every public name of a release still exists: library symbols, gRPC methods, protobuf field numbers, flags and Redis commands.
+# Every public name of the last release still exists: library symbols, gRPC methods, protobuf field numbers, flags and Redis commands.
 # Starts no servers.
 #   released_api_test.sh BIN_DIR SOURCE_DIR
 set -euo pipefail
 export LC_ALL=C
 bin=$1 source=$2
-released=$(sort -u "$source"/tests/compat/released/*/api.txt)
+released=$(sort -u "$source/tests/compat/released/0.4.0/api.txt")
 
 list_symbols() {
     nm -D --defined-only "$bin/../lib/libshardkv.so.0" | awk '$3 ~ /^skv_/ { sub(/@.*/, "", $3); print "symbol " $3 }'

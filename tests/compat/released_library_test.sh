@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Applications written for each release, and compiled with that release's shardkv.h, work with the current library and servers.
+# Applications written for the last release, and compiled with its headers, work with the current library and servers.
 #   released_library_test.sh BIN_DIR SOURCE_DIR
-released=$2/tests/compat/released
+released=$2/tests/compat/released/0.4.0
 # shellcheck source-path=SCRIPTDIR source=../support/cluster/servers.sh
 . "$(dirname "$0")/../support/cluster/servers.sh"
 SHARDKV_CONTROLLERS=$(at 0)
@@ -11,12 +11,8 @@ library=$bin/../lib/libshardkv.so.0
 start ctl "$bin/shardctrler" --id 1 --peers "1=$(at 0)" --shards 4
 start g1 "$bin/shardkv" --id 1 --peers "1=$(at 1)" --group 1
 until_true 30 "$ctl" join --wait "1=$(at 1)" || fail "group 1 does not join"
-for release in 0.1.0 0.2.0 0.3.0 0.4.0; do
-    # The stack protector detects a library that writes past the end of that release's structs.
-    expect 0 "" cc -pthread -fstack-protector-all "$released/$release/client.c" "$library" -o "$work/client-$release"
-    expect 0 "works" env LD_LIBRARY_PATH="$bin/../lib" "$work/client-$release"
-done
-for release in 0.2.0 0.3.0 0.4.0; do
-    expect 0 "works" env SHARDKV_LIBRARY="$library" PYTHONPATH="$2/client/python" python3 -B "$released/$release/client.py"
-done
+# The stack protector detects a library that writes past the end of that release's structs.
+expect 0 "" cc -pthread -fstack-protector-all "$released/client.c" "$library" -o "$work/client"
+expect 0 "works" env LD_LIBRARY_PATH="$bin/../lib" "$work/client"
+expect 0 "works" env SHARDKV_LIBRARY="$library" PYTHONPATH="$2/client/python" python3 -B "$released/client.py"
 [ "$failures" -eq 0 ]

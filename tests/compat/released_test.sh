@@ -2,8 +2,7 @@
 # What a release stored opens whole; and until the upgrade is finished, nothing is written that the release cannot read. In a
 # network of its own, since the disks name their servers' addresses.
 #   released_test.sh BIN_DIR
-# SHARDKV_OLD_BIN_DIR names programs of the release: if they are there, they take over again in between. 77: no such network
-# here.
+# 77: no such network here.
 if [ "${2:-}" != inside ]; then
     apart=(unshare --net)
     [ "$(id -u)" -eq 0 ] || apart+=(--user --map-root-user)
@@ -60,16 +59,6 @@ for archive in "$here"/released/*.tgz; do
     expect 1 "" "$ctl" put later value --ttl=1h # the release has no such entry
     "$ctl" export | LC_ALL=C sort >"$work/kept.jsonl"
     stop_all
-
-    if [ -x "${SHARDKV_OLD_BIN_DIR:-}/shardkv" ]; then
-        servers "$SHARDKV_OLD_BIN_DIR"
-        same_rows "$work/kept.jsonl"
-        expect 0 "" "$ctl" delete between
-        expect 0 "" "$ctl" put between versions
-        stop_all
-    elif [ -n "${SHARDKV_OLD_BIN_DIR:-}" ]; then
-        echo "SKIP: the rollback, because SHARDKV_OLD_BIN_DIR does not contain the programs of 0.1.0"
-    fi
 
     servers "$bin"
     json '[g["state"] for g in o["groups"]] == ["kept"] * 3' "$ctl" upgrade status

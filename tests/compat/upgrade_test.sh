@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# An upgrade from the first release ends when the operator says so, and not while a replica is old or silent.
+# An upgrade from the last release ends when the operator says so, and not while a replica is old or silent.
 #   upgrade_test.sh BIN_DIR
 # SHARDKV_OLD_BIN_DIR names the programs of the release. 77: they are not there.
-[ -x "${SHARDKV_OLD_BIN_DIR:-}/shardkv" ] || { echo "SKIP: SHARDKV_OLD_BIN_DIR does not contain the programs of 0.1.0"; exit 77; }
+[ -x "${SHARDKV_OLD_BIN_DIR:-}/shardkv" ] || { echo "SKIP: SHARDKV_OLD_BIN_DIR does not contain the programs of 0.4.0"; exit 77; }
 . "$(dirname "$0")/../support/cluster/servers.sh"
 old=$SHARDKV_OLD_BIN_DIR
 group="$(at 1),$(at 2),$(at 3)"
@@ -20,7 +20,7 @@ renew() { # ID
 says() { # KEYWORDS words...
     has_keywords "$1" <<<"$("$ctl" "${@:2}" 2>&1)"
 }
-nothing_has_risen() { json '[g["level"] for g in o["groups"]] == [0, 0]' "$ctl" upgrade status; }
+nothing_has_risen() { json '[g["level"] for g in o["groups"]] == [11, 11]' "$ctl" upgrade status; }
 
 controller "$old"
 for i in 1 2 3; do replica "$old" $i; done
@@ -37,41 +37,10 @@ expect 0 "group 1: & more than one & version" "$ctl" health
 expect 1 "group 1: & replica 3 & older version" "$ctl" upgrade finish
 nothing_has_risen
 
-echo "== all are new: what waits says for what"
+echo "== all are new"
 renew 3
 ! says "more than one version" health || fail "health still speaks of two versions"
 expect 0 "shardctl upgrade finish" "$ctl" status
-for words in "put k v --ttl=1h" "user add bob" "quota set --prefix=k --ops=1" scrub "watch k" "backup $work/backup"; do
-    # shellcheck disable=SC2086  # several words
-    expect 1 "shardctl upgrade finish" "$ctl" $words
-done
-
-echo "== all disks are empty, and controllers of that time cannot tell whether there ever was data"
-for i in 1 2 3; do
-    end "g$i" TERM
-    mv "$work/g$i" "$work/g$i.aside"
-done
-for i in 1 2 3; do replica "$bin" $i; done
-until_true 15 says "controllers list & group" health --timeout=1s || fail "health does not say why they wait"
-expect 6 "" "$ctl" get first --timeout=500ms # a new group would say 'not found'
-for i in 1 2 3; do
-    end "g$i" TERM
-    rm -r "${work:?}/g$i"
-    mv "$work/g$i.aside" "$work/g$i"
-done
-for i in 1 2 3; do replica "$bin" $i; done
-well
-
-echo "== a group that is joined before its first start needs a word for that"
-second() { start second "$bin/shardkv" --group 2 --id 1 --peers "1=$(at 4)" "$@"; }
-expect 0 "" "$ctl" join --force "2=$(at 4)"
-second
-until_true 15 says "--new-group" health --timeout=1s || fail "health does not name the flag"
-end second TERM
-second --new-group
-expect 0 "" "$ctl" wait
-expect 0 "" "$ctl" leave 2 --wait
-expect 0 "row" "$ctl" get first
 
 echo "== one is silent"
 end g3 TERM
@@ -79,10 +48,10 @@ until_true 15 says "replica 3 & not answer" upgrade status || fail "nobody misse
 expect 1 "group 1: & replica 3 & not answer" "$ctl" upgrade finish
 nothing_has_risen
 
-echo "== it comes back with an empty disk, which does not end the way back"
+echo "== it comes back with an empty disk, which does not finalize the upgrade"
 rm -rf "$work/g3"
 replica "$bin" 3
-until_true 15 says "only after & shardctl upgrade finish" health --timeout=1s || fail "health does not say what to do"
+well
 nothing_has_risen
 
 echo "== finished"
@@ -92,7 +61,4 @@ expect 0 "row" "$ctl" get first
 expect 0 "" "$ctl" put k v --ttl=1h
 expect 0 "" "$ctl" user add bob
 ! says "upgrade finish" status || fail "status still speaks of an upgrade"
-# shellcheck disable=SC2317  # called by until_true
-has_baselines() { says "healthy:" health && ! says "no key sample yet" health; }
-until_true 30 has_baselines || fail "the existing shards get no key sample"
 [ "$failures" -eq 0 ]

@@ -171,7 +171,7 @@ def join_under_load(args, servers):
 def join(args):
     rows = (("join under full load", "MB/s"), ("clients' p99 in that join", "ms"), ("clients' longest wait", "ms"))
     for row, new, old in zip(rows, join_under_load(args, None), join_under_load(args, args.release), strict=True):
-        yield *row, new, "0.2.0", old
+        yield *row, new, "0.4.0", old
 
 
 PARTS = {part.__name__: part for part in (keys, redis, etcd, scans, bulk, join)}

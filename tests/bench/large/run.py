@@ -34,7 +34,7 @@ PREPARE = """set -e
 . tests/support/builds.sh
 deploy/install-packages.sh build test bench
 build release shardkv-bench shardkv-ycsb shardkv-bin shardctrler-bin shardctl-bin
-ctest --test-dir build/release --output-on-failure -R '^cluster.ReleasePrograms0.2$'
+ctest --test-dir build/release --output-on-failure -R '^cluster.ReleasePrograms0.4$'
 """
 
 
@@ -70,7 +70,7 @@ def main():
     if not args.build:
         subprocess.run(["bash", "-c", PREPARE], cwd=ROOT, stdout=sys.stderr, check=True)
     build = (args.build or ROOT / "build" / "release").resolve()
-    args.programs, args.release = build / "bin", build / "release-programs-0.2" / "bin"
+    args.programs, args.release = build / "bin", build / "release-programs-0.4" / "bin"
     args.cores = len(os.sched_getaffinity(0))
     rows = {}
     try:

@@ -1,7 +1,4 @@
-"""The KeyValue service acts as its caller, and its streams survive faults. Usage: test_forwarding.py BUILD_DIR [TEST...]
-
-The class OldLeader needs the servers of release 0.2.0 in $SHARDKV_OLD_BIN_DIR.
-"""
+"""The KeyValue service acts as its caller, and its streams survive faults. Usage: test_forwarding.py BUILD_DIR [TEST...]"""
 from __future__ import annotations
 
 import json
@@ -231,23 +228,6 @@ class StaleRules(Case):
         root = self.connect(stale)
         eventually(lambda: status_of(root, "Get", key=b"k/row") != "OK")
         self.assertEqual(status_of(root, "Get", key=b"k/row"), "UNAVAILABLE")
-
-
-class OldLeader(Case):
-    def prepare(self) -> None:
-        for server in (self.controller, *self.group):
-            server.bin_dir = Path(os.environ["SHARDKV_OLD_BIN_DIR"])
-
-    def test_only_tokens_carry_through(self) -> None:
-        token = self.add_users(self.controller)
-        self.ctl("auth enable")
-        self.controller.kill()
-        self.controller.bin_dir = BUILD / "bin"
-        self.controller.start()
-        writer = self.connect(self.controller, "nobody", token)
-        eventually(lambda: status_of(writer, "Put", key=b"k/row") == "OK")
-        self.assertEqual(status_of(writer, "Put", key=b"other"), "PERMISSION_DENIED")
-        self.assertEqual(status_of(self.connect(self.controller, "reader"), "Put", key=b"k/row"), "UNAUTHENTICATED")
 
 
 class Streams(Case):

@@ -1,8 +1,6 @@
 """The unary calls of shardkv.api.v1.KeyValue, as a plain gRPC client sees them.
 
     test_unary.py BIN_DIR [TEST...]
-
-The class Upgrade needs the servers of release 0.2.0 in $SHARDKV_OLD_BIN_DIR.
 """
 from __future__ import annotations
 
@@ -339,34 +337,6 @@ class EmptyCluster(Case):
         self.assertEqual(cluster.ctl("join", f"2={spare.address}").returncode, 0)
         waiting.result()
         self.assertEqual(kv("Get", key=b"k").value, b"waited")
-
-
-class Upgrade(Case):
-    def test_leader_of_the_previous_release(self) -> None:
-        old = Path(os.environ["SHARDKV_OLD_BIN_DIR"])
-        if not (old / "shardkv").exists():
-            self.skipTest("release 0.2.0 was not built")
-        cluster = self.enterContext(Cluster(str(old)))
-        follower = cluster.leader() % 3 + 1
-        address = cluster.replicas[follower - 1]
-        cluster.kill(follower)
-        cluster.bin_dir = BIN_DIR
-        cluster.start_replica(follower)
-        await_server(cluster, address)
-        kv = self.connect(address)
-        self.fails(kv.start("Get", key=b"k"), "NOT_FOUND")
-        for ttl_ms in (0, HOUR_MS):
-            version = kv("Put", key=b"k", value=b"1", ttl_ms=ttl_ms).version
-            row = kv("Get", key=b"k")
-            self.assertEqual((row.value, row.version), (b"1", version))
-            self.assertAlmostEqual(row.ttl_ms, ttl_ms, delta=ttl_ms / 10)
-        calls = [kv.start(method, key=b"k") for _ in range(200) for method in ("Get", "Append")]
-        version = max(call.result().version for call in calls)
-        kv("CompareAndSet", key=b"k", value=b"2", expected_version=version)
-        kv("Transaction", mutations=[{"put": {"key": b"%d" % i, "ttl_ms": i * HOUR_MS}} for i in range(6)])
-        for method, fields in (("Increment", {}), ("Put", {"keep_ttl": True}), ("Put", {"request_id": "x"})):
-            self.fails(kv.start(method, key=b"k", **fields), "UNIMPLEMENTED", "upgrade")
-        self.assertEqual(kv("Get", key=b"k").value, b"2")
 
 
 if __name__ == "__main__":

@@ -256,7 +256,7 @@ class Limits(Base):
 
 
 class Released(Base):
-    """The servers, and some clients, have version 0.3."""
+    """The servers, and some clients, have version 0.4."""
 
     server_bin = os.environ.get("SHARDKV_OLD_BIN_DIR", "")
 

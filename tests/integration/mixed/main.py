@@ -37,17 +37,11 @@
 #   tenant-jobs         a MapReduce job can read neither forbidden rows nor the worker's key
 #   quotas              rate limits hold; a full storage quota refuses writes until rows are deleted
 #
-# With --old, one group, or all nodes, also roll back once, except in the quick run. Guarantees that the old release lacks are
-# checked from the upgrade stage that provides them. Cluster snapshots and transactions with TTLs are checked once all servers are
-# replaced. TTL accuracy and watch history across migrations are checked after shardctl upgrade finish.
+# With --old, one group, or all nodes, also roll back once, except in the quick run.
 #
 # With --ordered, most keys are in ordered prefixes, and the bank has accounts of both kinds. The ranges workload splits,
 # moves and merges ranges constantly. The series workload adds a prefix under load, and checks short scans of ascending
 # keys. The quick run also kills the owner's leader in a split, a move and a merge.
-#
-# With --ordered and --old, existing keys stay hashed, because only an empty prefix can become ordered. After the upgrade
-# is finalized, series, loads, range-deletes, ordered-deletes, api-streams, token-rotations and all Redis workloads use
-# ordered prefixes.
 
 from __future__ import annotations
 
@@ -242,9 +236,7 @@ def play(round_: Round, arguments: argparse.Namespace, seconds: float, cleanup: 
     cluster = round_.cluster
     cluster.create()
     enable_authorization(cluster)
-    if arguments.ordered and arguments.old:
-        round_.on_finalized = ranges.add_late_prefixes
-    elif arguments.ordered:
+    if arguments.ordered:
         ranges.check_coverage(WORKLOADS.values())
         ranges.add_prefixes(round_, ranges.PREFIXES)
     db = cleanup.enter_context(cluster.connect())

@@ -4,7 +4,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from cluster import PATIENCE_S
-from workload import now
 
 if TYPE_CHECKING:
     import random
@@ -33,7 +32,6 @@ def run(faults: NodeFaults, rng: random.Random) -> None:
     for bin_dir in (cluster.bin_dir, cluster.server_bin_dir, cluster.bin_dir):
         roll(faults, rng, bin_dir)
     cluster.server_bin_dir = cluster.bin_dir
-    round_.new_binaries_since = now()
     faults.inject("migration", rng)
     with round_.disturbance():
         round_.finalize_upgrade()

@@ -136,7 +136,6 @@ class QuickManualSchedule(QuickSchedule):
             if group is first:
                 self.round.migrate(1, first.id, second.id)
         self.cluster.server_bin_dir = self.cluster.bin_dir
-        self.round.new_binaries_since = now()
         self.round.finalize_upgrade()
 
     def await_leader(self, group: Group, other_than: Server | None = None) -> Server:

@@ -96,7 +96,6 @@ class Schedule:
                 self.faults.restart(group, bin_dir)
             self.episode(["migration", self.rng.choice(["kill", "pause", "partition", "wipe"])])
         cluster.server_bin_dir = cluster.bin_dir
-        self.round.new_binaries_since = now()
         self.episode(["migration", "kill"])
         with self.round.disturbance():
             self.round.finalize_upgrade()

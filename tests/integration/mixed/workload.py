@@ -116,10 +116,7 @@ class Round:
         self.watchers_away = False  # watches must disconnect
         self.slow_clock_s = 0.0  # how far a fault has set back some servers' clocks
         upgrading = cluster.server_bin_dir != cluster.bin_dir
-        self.new_binaries_since = math.inf if upgrading else 0.0
-        self.finishing_since = math.inf if upgrading else 0.0  # when `upgrade finish` was started
         self.upgraded_since = math.inf if upgrading else 0.0
-        self.on_finalized: Callable[[Round], None] = lambda _: None  # runs before upgraded_since is set
         self.ordered_prefixes: list[str] = []
         self.restore_lock = threading.Lock()  # one scratch cluster at a time
         self._keep_going = keep_going
@@ -193,9 +190,7 @@ class Round:
 
     def finalize_upgrade(self) -> None:
         with self.injecting("upgrade", "finish"):
-            self.finishing_since = now()
             self.cluster.ctl.until_done("upgrade", "finish")
-            self.on_finalized(self)
         self.upgraded_since = now()
         self.start_gateways()
 

@@ -1,4 +1,4 @@
-"""Nodes adopt a cluster of release 0.2.0 (48de3df) under load. SHARDKV_OLD_BIN_DIR has that release's programs."""
+"""Nodes adopt a cluster of release 0.4.0 under load. SHARDKV_OLD_BIN_DIR has that release's programs."""
 from __future__ import annotations
 
 import contextlib
@@ -62,14 +62,13 @@ class Adoption(NodesTest):
                 old_ctl("auth", "enable")
             self.put_rows(cluster, hand.controllers, **client_options)
             with cluster.load(hand.controllers, **client_options) as db:
-                cluster[1].start(f"--join={hand.controllers}", *node_flags("n1"))
-                wait_for(lambda: cluster[1].logged("node.no_contact"), "the node waits for the upgrade")
                 for key in list(hand.processes):
                     hand.stop(key)
                     hand.start(cluster.bin, *key)
                     wait_for(lambda: cluster.run("health").returncode == 0, "the upgraded server is back")
                 self.assert_fails(cluster.run("node", "list"), 4, "run by hand")
                 cluster.ctl("upgrade", "finish")
+                cluster[1].start(f"--join={hand.controllers}", *node_flags("n1"))
                 wait_for(lambda: cluster[1].logged("node.ready"), "the node joins")
                 self.assert_fails(cluster.run("node", "adopt"), 1, "1 of the 3 nodes")
                 for number in (2, 3):

@@ -288,21 +288,6 @@ class Runner(BackupsTest):
             self.assertEqual(len(listing(cluster, *destination)["backups"]), 1, "the journal has a gap")
             cluster.ctl("restore", *destination, "--dry-run")
 
-    def test_RunnerBesideOldFollower(self):
-        """SHARDKV_OLD_BIN_DIR has the programs of release 0.3.0."""
-        with self.cluster() as cluster:
-            destination = self.schedule_to_bucket(cluster)
-            await_state(cluster, lambda found: found["restorable_at_ms"] > found["last_backup_at_ms"], "a journal file")
-            with follower(cluster, os.environ["SHARDKV_OLD_BIN_DIR"], *destination) as line:
-                self.assertIn("from now on", line)
-                cluster.ctl("put", "key", "value")
-                point_ms = await_point(cluster)["restorable_at_ms"]
-            cluster.ctl("backup", "verify", *destination)
-            cluster.ctl("restore", *destination, "--dry-run")
-            cluster.ctl("delete", "key")
-            cluster.ctl("restore", *destination, until(point_ms))
-            self.assertEqual(cluster.ctl("get", "key"), "value")
-
 
 if __name__ == "__main__":
     main()

@@ -152,7 +152,7 @@ class Clocks(NodesTest):
                 wait_for(lambda: not is_accepted("node"), "it no longer counts")
 
     def test_PostdatedByOldRelease(self):
-        """Release 0.3.0 has created the CA and all certificates while the clocks were ahead."""
+        """Release 0.4.0 has created the CA and all certificates while the clocks were ahead."""
         with self.cluster() as cluster:
             machines = [cluster[number] for number in (1, 2, 3)]
             set_clocks(machines, 14 * YEAR)

@@ -1,8 +1,7 @@
-"""Machines that return after `shardkv node recover`. SHARDKV_OLD_BIN_DIR has the programs of release 0.3.0."""
+"""Machines that return after `shardkv node recover`."""
 from __future__ import annotations
 
 import json
-import os
 import shutil
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
@@ -322,24 +321,6 @@ class Fencing(NodesTest):
             self.assertIn("recovered group 1", self.recover(cluster[3], lost))
             cluster.ctl("put", "other", "cluster")
             self.assertFalse(set_aside(lost[0]))
-
-    def test_OldReleaseReturns(self):
-        with self.cluster() as cluster:
-            new, old = cluster.bin, Path(os.environ["SHARDKV_OLD_BIN_DIR"])
-            cluster.bin = old
-            cluster.create(3, "--shards=4")
-            kill(cluster[1], cluster[2], cluster[3])
-            cluster.bin = new
-            use_only(cluster, cluster[3].start())
-            self.recover(cluster[3], [cluster[1], cluster[2]])
-            wait_for(lambda: not cluster.node(cluster[1]), "the node is removed")
-            cluster.bin = old
-            cluster[1].start()
-            cluster.bin = new
-            self.assert_named(cluster, cluster[1])
-            cluster[1].kill()
-            self.assert_fenced_at_start([cluster[1]])
-            wait_for(lambda: UNFENCED not in str(cluster.report()["reasons"]), "the reason disappears")
 
 
 if __name__ == "__main__":

@@ -1,8 +1,7 @@
-"""Upgrades of nodes from the release whose programs are in SHARDKV_OLD_BIN_DIR: 0.3.0, or for UpgradeAndRollBack also 0.4.0."""
+"""Upgrades of nodes from release 0.4.0, whose programs are in SHARDKV_OLD_BIN_DIR."""
 import json
 import os
 import shutil
-import subprocess
 from pathlib import Path
 
 from fixture import NodesTest, main
@@ -11,7 +10,7 @@ from test_ca import create_key, issue
 from test_credentials import copy_files, query
 
 OLD = Path(os.environ["SHARDKV_OLD_BIN_DIR"])
-OLD_LEVEL = {"0.3.0": 10, "0.4.0": 11}[subprocess.check_output([OLD / "shardkv", "--version"], text=True).split()[1]]
+OLD_LEVEL = 11
 
 
 class Upgrade(NodesTest):
@@ -36,7 +35,7 @@ class Upgrade(NodesTest):
         return wait_for(ask, "every group has a leader")
 
     def test_UpgradeCa(self):
-        """The CA and a worker's certificate are from 0.3.0, where that certificate counts as a server's."""
+        """The CA and a worker's certificate are from the old release."""
         with self.cluster() as cluster:
             cluster.join = cluster[1].host
             self.start(cluster, 1, OLD)
@@ -46,25 +45,20 @@ class Upgrade(NodesTest):
             cluster.ctl("backup", f"{cluster.work}/backup", create_key(cluster))
             self.start(cluster, 2, OLD)
             cluster.settle(2)
-            cluster.ctl(*worker, "query")
             for number in (1, 2):
                 cluster[number].stop()
                 cluster[number].start()
             cluster.settle(2)
             self.assert_fails(cluster.run(*worker, "query"), 1, "permission")
             issue(cluster, "root")
-            self.assert_fails(cluster.run("cert", "rotate", "begin"), 1, "upgrade finish")
-            schedule = ("backup", "schedule", f"{cluster.work}/scheduled", "--every=1d", "--keep-within=30d")
-            self.assert_fails(cluster.run(*schedule), 1, "upgrade finish")
-            self.assertIsNone(cluster.report()["backups"])
             cluster.ctl("upgrade", "finish")
-            cluster.ctl(*schedule)
+            cluster.ctl("backup", "schedule", f"{cluster.work}/scheduled", "--every=1d", "--keep-within=30d")
             cluster.ctl("cert", "rotate", "begin")
             cluster.ctl("cert", "rotate", "finish")
             cluster.ctl("put", "a", "b")
 
     def test_UpgradeKeys(self):
-        """Release 0.3.0 records no keys: neither a former one, nor that of a node that is off during the upgrade."""
+        """A former key stays refused, and a node that is off during the upgrade returns with its key."""
         with self.cluster() as cluster:
             def join(number, bin_dir):
                 cluster[number].kill()
@@ -132,7 +126,7 @@ class Upgrade(NodesTest):
             cluster.ctl("init", *flags, "--shards=4")
             cluster.settle(1)
             self.assertEqual(first.stop(), 0)
-            shutil.copytree(first.data, snapshot)
+            shutil.copytree(first.data, snapshot, ignore=shutil.ignore_patterns("vouchers"))
             first.start()
             cluster.settle(1)
             cluster.ctl("upgrade", "finish")

@@ -1,22 +1,11 @@
 #!/usr/bin/env bash
 # incr, decr and the TTL options of put, cas and get.
-#   counters_test.sh BIN_DIR [OLD_BIN_DIR]     with OLD_BIN_DIR, the cluster is first upgraded from 0.2.0
-old=${2:-}
-if [ -n "$old" ] && [ ! -x "$old/shardkv" ]; then
-    echo "SKIP: the programs of 0.2.0 are not in $old"
-    exit 77
-fi
+#   counters_test.sh BIN_DIR
 # shellcheck source-path=SCRIPTDIR source=../../support/cluster/servers.sh
 . "$(dirname "$0")/../../support/cluster/servers.sh"
 SHARDKV_CONTROLLERS=$(at 0)
 export SHARDKV_CLUSTER=counters SHARDKV_CONTROLLERS
 
-replica() { start g1 "$1/shardkv" --group 1 --id 1 --peers "1=$(at 1)" ${old:+--keep-way-back}; } # BIN_DIR
-restart() { # BIN_DIR
-    for name in "${!process[@]}"; do end "$name" TERM; done
-    start ctl "$1/shardctrler" --id 1 --peers "1=$(at 0)" --shards 4 ${old:+--keep-way-back}
-    replica "$1"
-}
 prints() { # TEXT arguments...
     expect 0 "" "$ctl" "${@:2}"
     [ "$(cat "$work/out")" = "$1" ] || fail "does not print '$1': ${*:2}"
@@ -25,32 +14,9 @@ has() { # KEY VALUE TTL_HOURS
     json "o['value'] == '$2' and round(o.get('ttl_ms', 0) / 3600e3) == $3" "$ctl" get "$1"
 }
 
-restart "${old:-$bin}"
+start ctl "$bin/shardctrler" --id 1 --peers "1=$(at 0)" --shards 4
+start g1 "$bin/shardkv" --group 1 --id 1 --peers "1=$(at 1)"
 until_true 60 "$ctl" join --wait "1=$(at 1)" || fail "the group does not join"
-
-if [ -n "$old" ]; then
-    for programs in "$old" "$bin" "$old" "$bin"; do
-        echo "== before the upgrade is finalized: $programs"
-        restart "$programs"
-        until_true 60 "$ctl" put old 1 --ttl=1h || fail "put --ttl fails"
-        expect 1 upgrade "$ctl" incr old
-        expect 1 upgrade "$ctl" put old 2 --keep-ttl
-        expect 1 upgrade "$ctl" cas new 0 2 --ttl=1h
-        expect 4 "" "$ctl" get new --json
-        has old 1 1
-    done
-    echo "== 'upgrade finish' waits for a group without a leader, and finalizes nothing meanwhile"
-    end g1 TERM
-    expect 1 "group 1: & no leader" "$ctl" upgrade finish
-    json '[g["state"] for g in o["groups"]] == ["kept", "silent"]' "$ctl" upgrade status
-    "$ctl" upgrade finish --timeout=60s >"$work/out" 2>"$work/err" &
-    finish=$!
-    sleep 0.5 # the outage; the result must not depend on its length
-    replica "$bin"
-    wait $finish || fail "the upgrade is not finalized"
-    prints 2 incr old
-    has old 2 1
-fi
 
 echo "== counters"
 prints 1 incr n

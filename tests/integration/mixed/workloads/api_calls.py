@@ -67,11 +67,9 @@ class ApiCalls(Workload):
         return row
 
     def step(self, rng: random.Random, thread: int) -> bool:
-        if now() < self.round.new_binaries_since:
-            return False
         key, other = rng.sample(list(self.counters), 2)
         row = self.read(rng, key)
-        kind = rng.choice(["append", "increment", "cas", "transaction"]) if now() > self.round.upgraded_since else "append"
+        kind = rng.choice(["append", "increment", "cas", "transaction"])
         if kind == "append":
             token = uuid.uuid4().hex.encode()
             call = self.send(rng, "Append", key=self.refused_key, value=b";" + token)

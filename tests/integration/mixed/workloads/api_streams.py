@@ -41,8 +41,6 @@ class ApiStreams(Workload):
             time.sleep(0.05)
 
     def step(self, rng: random.Random, thread: int) -> bool:
-        if now() < self.round.upgraded_since:
-            return False
         name, timeout = uuid.uuid4().hex, self.cluster.timeout_s
         scope = {"prefix": f"{self.prefix}{name}/".encode(), "timeout": timeout}
         keys = [scope["prefix"] + b"%d" % i for i in range(4)]

@@ -71,7 +71,6 @@ def check_rollback(ctl: Shardctl, db: shardkv.Client, place: Path, point: str, *
 
 def check_restore(round_: Round, source: str, place: Path, began: float, ended: float, *flags: str) -> None:
     """The rows must date from between `began` and `ended`, or from up to the end of the interval that restore prints."""
-    upgraded = began > round_.upgraded_since
     with round_.restore_lock, scratch_cluster(round_.cluster, round_.directory / "scratch") as ctl:
         if (key_file := place.with_suffix(".key")).exists():
             ctl.environment = {**ctl.environment, "SHARDKV_BACKUP_KEY_FILE": str(key_file)}
@@ -80,11 +79,10 @@ def check_restore(round_: Round, source: str, place: Path, began: float, ended: 
         expect(result.code == 0, f"{source} in {place} cannot be restored: {result}")
         printed = json.loads(result.out)
         point, latest = (printed[field] / 1000 - time.time() + now() for field in ("point_unix_ms", "latest_unix_ms"))
-        if latest > round_.finishing_since and printed["journal"]:  # earlier, the cut is by the leaders' clocks alone
+        if printed["journal"]:
             ended = max(ended, latest + CLOCK_S)
-        if upgraded and printed["journal"]:
             round_.count("points within 10 ms" if latest - point <= CLOCK_S else "points with a wider interval")
-        if upgraded and round_.timed:
+        if round_.timed:
             began, ended = max(began, point - CLOCK_S), min(ended, latest + CLOCK_S)
         export = ctl.until_done("export", "--confirm=never").out
         check_users(round_, ctl)
@@ -95,9 +93,9 @@ def check_restore(round_: Round, source: str, place: Path, began: float, ended: 
         audit_restored(round_, ctl, window := Image(source, {}, began, ended, True))
         if isinstance(etcd := round_.workloads.get(EtcdClients.name), EtcdClients):
             etcd.audit_restored(ctl, window)
-    image = image_of_export(source, export, began, ended, began > round_.new_binaries_since)
-    image.causal = upgraded and "before the upgrade" not in result.err
-    expect(image.causal or round_.upgraded_since > 0, f"{source} is not exact: {result}")
+    image = image_of_export(source, export, began, ended, True)
+    image.causal = "before the upgrade" not in result.err
+    expect(image.causal, f"{source} is not exact: {result}")
     round_.check_image(image)
 
 

@@ -81,14 +81,9 @@ class Counters(Workload):
         self.check_image(Image("snapshot", rows, began, now(), True, PREFIX))
 
     def step(self, rng: random.Random, thread: int) -> bool:
-        began = now()
         try:
             rng.choices([self.increment, self.move, self.audit], [5, 4, 1])[0]()
         except shardkv.Unknown:
-            return False
-        except shardkv.NotDone as error:
-            if error.code != shardkv.Code.UNSUPPORTED or began > self.round.upgraded_since:
-                raise
             return False
         return True
 

@@ -33,8 +33,7 @@ class Credentials(Workload):
     def issue(self) -> None:
         self.close()
         self.resources.enter_context(self.cluster.ca_lock)
-        upgraded = now() > self.round.upgraded_since
-        self.ending = self.ENDINGS[self.progress % len(self.ENDINGS)] if upgraded else "replacement"
+        self.ending = self.ENDINGS[self.progress % len(self.ENDINGS)]
         self.cluster.renew_guest()
         self.issued_at = now()
         token = self.ctl.json("user", "token", "guest", *([f"--ttl={self.ttl_s}s"] if self.ending == "expiry" else []))["token"]

@@ -43,13 +43,12 @@ class FollowerReads(Registers):
         return total
 
     def finish(self) -> None:
-        if self.round.new_binaries_since < now():
-            before, deadline = self.served(), now() + PATIENCE_S
-            self.round.counts["follower gets"] = before
-            while self.served() == before:
-                expect(now() < deadline, "the followers serve no gets")
-                self.read(0, self.keys[0])
-                time.sleep(0.05)
+        before, deadline = self.served(), now() + PATIENCE_S
+        self.round.counts["follower gets"] = before
+        while self.served() == before:
+            expect(now() < deadline, "the followers serve no gets")
+            self.read(0, self.keys[0])
+            time.sleep(0.05)
         super().finish()
 
     def close(self) -> None:

@@ -107,7 +107,7 @@ class StreamClient:
 
     def transact(self, function: Callable[[Stream], None], timeout_s: float, hangs_up: bool) -> bool | None:
         """With `hangs_up`, it cancels the call during the commit."""
-        began, ticket = now(), b""
+        ticket = b""
         try:
             with self.open(timeout_s) as stream:
                 while True:
@@ -131,7 +131,7 @@ class StreamClient:
             if not ticket or trailers(error).get("shardkv-outcome") == "not-executed":
                 return False
         self.disconnect()
-        return self.resolve(ticket) if began > self.round.upgraded_since else None
+        return self.resolve(ticket)
 
     def resolve(self, ticket: bytes) -> bool | None:
         try:

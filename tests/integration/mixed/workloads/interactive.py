@@ -4,7 +4,7 @@ Each step is a *burst*: several threads contend for lists that do not exist yet,
 A list with several keys is stored in one of them, and each write moves it. These keys are deleted and created repeatedly.
 """
 # The transactions get, scan, append, put and delete. Some abort or time out. Others cancel the call during the commit,
-# and then resolve their ticket. With --old, scans and tickets are checked after the upgrade is finalized.
+# and then resolve their ticket.
 #
 # - A scan also reads the absent keys of its range, up to its limit.
 # - Aborted attempts, whole exports and restored backups count as read-only transactions.
@@ -205,12 +205,11 @@ class Interactive(Workload):
         self.streams.disconnect()
 
     def choose(self, rng: random.Random, client: str) -> Plan:
-        upgraded = now() > self.round.upgraded_since
-        if upgraded and (missing := [plan for plan in REQUIRED[client] if plan in self.missing[client]]):
+        if missing := [plan for plan in REQUIRED[client] if plan in self.missing[client]]:
             return rng.choice(missing)
-        weights = {"get": 6, "get_many": 4, "scan": 5 * upgraded, "append": 6, "put": 6, "intrude": 1}
+        weights = {"get": 6, "get_many": 4, "scan": 5, "append": 6, "put": 6, "intrude": 1}
         calls = rng.choices(list(weights), list(weights.values()), k=rng.randint(2, 4)) + ["abort"] * (rng.random() < 0.05)
-        return Plan(tuple(calls), upgraded and rng.random() < 0.2, rng.uniform(0.005, 0.1) if rng.random() < 0.05 else None)
+        return Plan(tuple(calls), rng.random() < 0.2, rng.uniform(0.005, 0.1) if rng.random() < 0.05 else None)
 
     def transact(self, function: Function) -> bool | None:
         timeout_s = function.plan.timeout_s or max(self.cluster.timeout_s, 10)
@@ -250,9 +249,8 @@ class Interactive(Workload):
         commits = self.commits
         if not self.bursts or self.bursts[-1].is_checked:
             self.bursts.append(Burst(len(self.bursts), rng))
-            clients = CLIENTS if now() > self.round.new_binaries_since else ("python",) * len(CLIENTS)
-            with ThreadPoolExecutor(len(clients)) as pool:
-                list(pool.map(self.contend, clients, [rng.random() for _ in clients]))
+            with ThreadPoolExecutor(len(CLIENTS)) as pool:
+                list(pool.map(self.contend, CLIENTS, [rng.random() for _ in CLIENTS]))
         self.bursts[-1].check(self.db)
         if len(self.bursts) > 1:
             self.bursts[-2].delete(self.db)

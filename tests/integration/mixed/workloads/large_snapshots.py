@@ -8,7 +8,6 @@ from chains import Chains
 from cluster import expect
 from workload import Image, Workload, now
 
-import shardkv
 
 ABSENT_KEYS = [f"absent/{i}" for i in range(2000)]
 
@@ -21,12 +20,7 @@ class LargeSnapshots(Workload):
         chains, began = self.round.workloads.get(Chains.name), now()
         count = len(chains.chains) if isinstance(chains, Chains) else 0
         keys = [key for chain in range(count) for key in Chains.keys_of(chain)] + bank.ALL_KEYS + ABSENT_KEYS
-        try:
-            rows = self.db.snapshot(rng.sample(keys, len(keys)))
-        except shardkv.NotDone as error:
-            if error.code == shardkv.Code.UNSUPPORTED and began < self.round.upgraded_since:
-                return False
-            raise
+        rows = self.db.snapshot(rng.sample(keys, len(keys)))
         found = {row.key.decode(): str(row) for row in rows if row}
         expect(found.keys().isdisjoint(ABSENT_KEYS), "a large snapshot has a key that was never written")
         if isinstance(chains, Chains):

@@ -56,15 +56,10 @@ class LargeTransactions(Workload):
         self.check_image(Image("snapshot", rows, began, now(), True, PREFIX))
 
     def step(self, rng: random.Random, thread: int) -> bool:
-        began = now()
         action = rng.choices([self.increment_all, self.fail, self.move, self.audit], [4, 1, 3, 2])[0]
         try:
             action(rng)
         except shardkv.Unknown:
-            return False
-        except shardkv.NotDone as error:
-            if error.code != shardkv.Code.UNSUPPORTED or began > self.round.upgraded_since:
-                raise
             return False
         return True
 

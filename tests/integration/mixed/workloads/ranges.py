@@ -10,15 +10,10 @@ from collections.abc import Callable, Iterable
 
 from cluster import PATIENCE_S, expect
 from keys import TAGS
-from loads import Loads
-from range_deletes import RangeDeletes
 from workload import Image, Round, Workload, Write, now
 
 # Some accounts stay hashed, so that transactions and snapshots span both kinds of keys.
 PREFIXES = [*"acfilqrstw", "bulk/", *(f"bank/{{{tag}}}" for tag in TAGS[1:4])]
-# Only an empty prefix can become ordered. These get no keys until an upgrade is finalized.
-LATE_PREFIXES = ["redis:", "api-stream/", "tenant/rotations/", "absent/"]
-SWITCHING = (Loads, RangeDeletes)  # each step uses new keys, so they can continue in an ordered prefix
 BOUNDS_MAX = 6
 STEPS = ("split", "move", "merge")
 
@@ -27,15 +22,6 @@ def add_prefixes(round_: Round, prefixes: list[str]) -> None:
     for prefix in prefixes:
         round_.cluster.ctl.until_done("ordered", "add", prefix, "--yes")
         round_.ordered_prefixes.append(prefix)
-
-
-def add_late_prefixes(round_: Round) -> None:
-    for workload in round_.workloads.values():
-        if isinstance(workload, SWITCHING):
-            prefix = workload.prefix + "ordered/"
-            add_prefixes(round_, [prefix])
-            workload.prefix = prefix
-    add_prefixes(round_, LATE_PREFIXES)
 
 
 def check_coverage(kinds: Iterable[type[Workload]]) -> None:
@@ -52,7 +38,7 @@ def bound_at(key: bytes) -> str:
 
 
 class Series(Workload):
-    """Writes ascending keys into a prefix that it adds under load, and after an upgrade if there is one."""
+    """Writes ascending keys into a prefix that it adds under load."""
 
     name = "series"
     prefix = "ordered/"
@@ -63,7 +49,7 @@ class Series(Workload):
 
     def step(self, rng: random.Random, thread: int) -> bool:
         if not self.is_added:
-            self.is_added = now() > self.round.upgraded_since and self.ctl("ordered", "add", self.prefix, "--yes").code == 0
+            self.is_added = self.ctl("ordered", "add", self.prefix, "--yes").code == 0
             return False
         key = f"{self.prefix}{len(self.writes):08}"
         write = self.writes[key] = Write()

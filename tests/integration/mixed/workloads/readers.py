@@ -53,12 +53,11 @@ class ConsistentScans(Scans):
         try:
             return super().step(rng, thread)
         except shardkv.NotDone as error:
-            old_leader = error.code == shardkv.Code.UNSUPPORTED and began < self.round.new_binaries_since
             self.cluster.read_logs()
             restarted = self.cluster.history_dropped_at > (began - RECOVERY_S if self.round.timed else 0)
             left = self.round.group_left_at > began  # a pause or a partition can then pass for a shutdown
             lost_pin = error.code == shardkv.Code.SNAPSHOT_LOST and (restarted or left)
-            if old_leader or lost_pin:
+            if lost_pin:
                 return False
             raise
 
@@ -69,12 +68,11 @@ class Exports(Workload):
 
     def step(self, rng: random.Random, thread: int) -> bool:
         prefix, began = rng.choice(["", bank.PREFIX]), now()
-        consistent = began > self.round.new_binaries_since
-        result = self.ctl("export", *([f"--prefix={prefix}"] if prefix else []), "--consistent" if consistent else "--per-shard")
+        result = self.ctl("export", *([f"--prefix={prefix}"] if prefix else []), "--consistent")
         if result.code != 0:
             self.round.tolerate("export", result, began)
             return False
-        image = image_of_export("export", result.out, began, now(), consistent, prefix)
+        image = image_of_export("export", result.out, began, now(), True, prefix)
         image.causal = consistent and not prefix
         self.round.check_image(image)
         return True
@@ -105,6 +103,6 @@ class Jobs(Workload):
         if not lines:
             raise Violation(f"a job succeeded, but {output} has no rows")
         rows = unique([(key, value) for key, _, value in lines])
-        self.round.check_image(Image("job input", rows, began, now(), began > self.round.new_binaries_since, bank.PREFIX))
+        self.round.check_image(Image("job input", rows, began, now(), True, bank.PREFIX))
         shutil.rmtree(output)
         return True

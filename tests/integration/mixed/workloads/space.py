@@ -21,8 +21,6 @@ class Compactions(Workload):
 
     def step(self, rng: random.Random, thread: int) -> bool:
         began = now()
-        if began < self.round.new_binaries_since:
-            return False
         result = self.ctl("compact", "--json")
         if result.code != 0:
             self.round.tolerate("compact", result, began)

@@ -36,11 +36,10 @@ class TenantJobs(Workload):
         self.number += 1
         analyst, output, began = self.cluster.ctl_of("analyst"), f"analyst/out/{self.number}/", now()
         run = ("job", "run", self.program, f"--output=key:{output}", "--parts=1", "--timeout=1m")
-        if began > self.round.new_binaries_since:  # servers of 0.2 do not restrict jobs
-            expect(analyst(*run, f"--input=key:{Authorization.prefix}").code != 0, "a job read forbidden rows")
-            with self.cluster.connect("analyst") as client:
-                denied = is_denied(lambda: client.put("{mapreduce}job/20260101-000000-00000", "{}"))
-                expect(denied is not False, "the analyst created a job without an owner")
+        expect(analyst(*run, f"--input=key:{Authorization.prefix}").code != 0, "a job read forbidden rows")
+        with self.cluster.connect("analyst") as client:
+            denied = is_denied(lambda: client.put("{mapreduce}job/20260101-000000-00000", "{}"))
+            expect(denied is not False, "the analyst created a job without an owner")
         result = analyst(*run, "--input=key:analyst/in/")
         if result.code != 0:
             expect("user 'analyst'" not in result.err, f"a permitted job was denied: {result}")

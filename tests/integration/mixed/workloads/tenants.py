@@ -188,8 +188,7 @@ class Quotas(Workload):
         if not self.stored:
             expect(calm_s < SETTLE_S + RECOUNT_S, "the quota is still full long after its rows were deleted")
             return False
-        may_shrink = now() > self.round.upgraded_since  # 0.3 refuses every put
-        for row in self.stored[:-1][:2] if may_shrink else []:  # the last one may have a delete in flight
+        for row in self.stored[:-1][:2]:  # the last one may have a delete in flight
             if self.db.get(row):  # a write with an unknown outcome may not have stored it
                 expect(not is_denied(functools.partial(self.db.put, row, "q")), f"the full quota refused to shrink {row}")
         while self.stored:

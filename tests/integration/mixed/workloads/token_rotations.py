@@ -33,7 +33,7 @@ class TokenRotations(Workload):
         self.key = key_in(rng.randrange(SHARD_COUNT), self.prefix, "")
         if self.in_use is not None:
             expect(not is_denied(lambda: self.in_use.put(self.key, "")), f"the token in use was refused for {self.key}")
-        return now() > self.round.upgraded_since and next(self.script)
+        return next(self.script)
 
     def connect(self, token: str) -> None:
         certs = self.cluster.certs

@@ -75,8 +75,7 @@ class Ttls(Workload):
 
     def create(self, rng: random.Random) -> bool:
         lease = self.new_lease(rng.randrange(SHARD_WITHOUT_TTLS), rng.choice([0.02, 0.1, 0.3, 1, 2, 3]))
-        # A migration to a leader of version 0.2 can drop the put of a prepared transaction.
-        if rng.random() < 0.6 and now() > self.round.new_binaries_since:
+        if rng.random() < 0.6:
             done = lease.write.perform(lambda: self.db.txn(*lease.steps(rng.randrange(SHARD_COUNT))))
         else:
             done = lease.write.perform(lambda: self.db.put(lease.key, VALUE, ttl=lease.ttl_s))
@@ -143,8 +142,7 @@ class Ttls(Workload):
         if not present:
             early_s = write.sent + lease.ttl_s - now()
             allowed_s = EARLY_AFTER_FAULT_S if self.round.disturbed_s(write.sent - RECOVERY_S) else EARLY_S
-            exact = write.sent > self.round.upgraded_since or allowed_s == EARLY_S
-            expect(not ((done or lease.seen) and exact and early_s > allowed_s), f"{lease.key} expired {early_s:.2f} s early")
+            expect(not ((done or lease.seen) and early_s > allowed_s), f"{lease.key} expired {early_s:.2f} s early")
             lease.gone = done or lease.seen or write.outcome == Outcome.NOT_DONE
             if lease.gone:
                 self.expired_at.setdefault(lease.key, now())
@@ -152,7 +150,7 @@ class Ttls(Workload):
         expect(write.outcome != Outcome.NOT_DONE, f"{lease.key} exists, but its write was not done")
         expect(not lease.gone, f"{lease.key} is back after it had expired")
         lease.seen = True
-        if done and write.sent > self.round.upgraded_since:
+        if done:
             late_s = began + remaining_s - (write.acknowledged + lease.ttl_s)
             allowed_s = LATE_S + (self.round.stalled_s(write.sent) if paused_s is None else paused_s)
             expect(late_s <= allowed_s, f"{lease.key} outlives its TTL of {lease.ttl_s} s by {late_s:.1f} s")

@@ -118,7 +118,7 @@ class Watcher:
         """Change logs are in memory: only a stop or a Raft snapshot drops changes, as the run never fills a log."""
         self.round.cluster.read_logs()
         position = self.position()
-        expect(position < max(self.round.cluster.history_dropped_at, self.round.upgraded_since),
+        expect(position < self.round.cluster.history_dropped_at,
                f"{self.name} reported 'lost', but no replica has stopped or installed a snapshot since its position "
                f"at {position - self.round.began:.2f} s")
         self.round.count("watch losses with a cause")
