@@ -3,7 +3,8 @@
 #define CLIENT_COUNT_REDIS_KEYS_H
 
 #include "client/shardkv.h"
-#include "proto/redis/key_counts.h"
+#include "proto/keys/key_counts.h"
+#include "proto/redis/head_row.h"
 
 /* Blocks. Counts each shard once, at some instant during the call. `out->known` lacks the databases that
  * the user may not read, or that a server cannot count, as before version 0.4. The timeout restarts

@@ -10,9 +10,6 @@
 #define REDIS_EVENT_SUFFIX   "\0\2e"                      /* ends the key of an event row */
 #define REDIS_SETTING_SUFFIX "\0\2notify-keyspace-events" /* follows a database's prefix */
 
-/* A filtered watch reports an expiry with so much of the former value, which has its deadlines. */
-enum { REDIS_EXPIRED_VALUE_BYTES = 33 };
-
 /* These numbers are part of the wire format: see WatchKeysRequest.Filter. */
 enum watch_filter {
     WATCH_FILTER_NONE = 0,
@@ -33,17 +30,6 @@ static inline struct bytes redis_setting_database(struct bytes key)
     bool matches =
         key.size > size && memcmp(key.data + key.size - size, REDIS_SETTING_SUFFIX, size) == 0;
     return bytes_of(key.data, matches ? key.size - size : 0);
-}
-
-/* False for pages, event rows and settings. */
-static inline bool may_be_redis_head(struct bytes key)
-{
-    for (size_t i = 0; i < key.size; i++) {
-        if (key.data[i] == 0 && (i + 1 == key.size || key.data[i + 1] != UINT8_MAX)) {
-            return false;
-        }
-    }
-    return true;
 }
 
 #endif

@@ -17,14 +17,4 @@ static inline struct bytes redis_channels_bound(struct bytes key)
     return tag != NULL ? bytes_of(key.data, (size_t)(tag - key.data) + size) : key;
 }
 
-/* The part of a row's key from which an automatic split may take its bound. A Redis key thus shares a
- * shard with its pages and events. */
-static inline struct bytes redis_split_key(struct bytes key)
-{
-    bool is_auxiliary = key.data != NULL && (is_redis_page_key(key) || is_redis_event_key(key));
-    const uint8_t *head_end = is_auxiliary ? memmem(key.data, key.size, "\0\1", 2) : NULL;
-    return redis_channels_bound(head_end != NULL ? bytes_of(key.data, (size_t)(head_end - key.data))
-                                                 : key);
-}
-
 #endif

@@ -3,7 +3,8 @@
 #ifndef PROTO_REDIS_HEAD_ROW_H
 #define PROTO_REDIS_HEAD_ROW_H
 
-#include "base/bytes.h"
+#include "base/codec.h"
+#include "proto/keys/key_conventions.h"
 
 enum {
     REDIS_DATABASES = 16,
@@ -15,16 +16,16 @@ enum {
     REDIS_TAG_EXPIRES = 0x10,
 };
 
-/* Appends the start of all row keys of a database. */
-void redis_database_prefix(struct buf *out, struct bytes prefix, uint32_t db);
-/* False: the row is not a head under this prefix. */
-bool redis_head_database(struct bytes row_key, struct bytes prefix, uint32_t *db);
-/* Advances the key of an auxiliary row past all such rows of its head. Other keys stay unchanged. */
-void redis_skip_auxiliary_rows(struct buf *row_key);
-
-#define REDIS_NO_DEADLINE     UINT64_MAX
-#define REDIS_INTENT_DEADLINE (UINT64_MAX - 1) /* only a gateway can say whether the key exists */
-/* The Unix time in ms at which the key or its last field expires, or one of the above. Any bytes are safe. */
-uint64_t redis_head_deadline(struct bytes value);
+/* When the key or its last field expires (key_conventions.h). Any bytes are safe. */
+static inline uint64_t redis_head_deadline(struct bytes value)
+{
+    struct reader reader = reader_of(value);
+    uint8_t tag = get_u8(&reader);
+    if (tag == REDIS_TAG_INTENT) {
+        return KEY_UNDECIDED;
+    }
+    uint64_t deadline_ms = (tag & REDIS_TAG_EXPIRES) != 0 ? get_u64(&reader) : 0;
+    return deadline_ms > 0 && deadline_ms <= INT64_MAX ? deadline_ms : KEY_NO_DEADLINE;
+}
 
 #endif

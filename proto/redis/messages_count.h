@@ -3,8 +3,9 @@
 #ifndef PROTO_REDIS_MESSAGES_COUNT_H
 #define PROTO_REDIS_MESSAGES_COUNT_H
 
+#include "proto/keys/key_counts.h"
 #include "proto/messages/messages.h"
-#include "proto/redis/key_counts.h"
+#include "proto/redis/head_row.h"
 
 struct msg_count_request {
     struct msg_request_header header;

@@ -28,7 +28,7 @@
 #include "base/metrics.h"
 #include "base/min_max.h"
 #include "base/mutant.h"
-#include "proto/keys/redis_event_keys.h"
+#include "proto/keys/key_conventions.h"
 #include "shardkv/machine/expiry_index.h"
 #include "shardkv/machine/ranges/kv_ranges.h"
 #include "shardkv/machine/ranges/kv_tombstones.h"
@@ -152,7 +152,7 @@ static bool gather_ended(void *context, uint64_t end_ms, struct bytes key)
 
 /* For watchers. It is a copy, because the deletion frees a row that this batch has written. */
 static struct bytes former_value(struct kv_machine *machine, const struct kv_row_change *change,
-                                 struct bytes stored, uint8_t copy[REDIS_EXPIRED_VALUE_BYTES])
+                                 struct bytes stored, uint8_t copy[KEY_EXPIRED_VALUE_BYTES])
 {
     if (!machine->keeps_changes || machine->stamp.time_us == 0) {
         return BYTES_EMPTY; /* after a migration, a server of 0.3 would send it to every watcher */
@@ -164,7 +164,7 @@ static struct bytes former_value(struct kv_machine *machine, const struct kv_row
     } else if (data_row_decode(stored, &row) != 0) {
         return BYTES_EMPTY;
     }
-    size_t size = min_of(row.value.size, REDIS_EXPIRED_VALUE_BYTES);
+    size_t size = min_of(row.value.size, KEY_EXPIRED_VALUE_BYTES);
     return size > 0 ? bytes_of(memcpy(copy, row.value.data, size), size) : BYTES_EMPTY;
 }
 
@@ -172,7 +172,7 @@ static struct bytes former_value(struct kv_machine *machine, const struct kv_row
 static int remove_ended(struct kv_machine *machine, struct kv_row_change change, uint64_t *bytes)
 {
     struct kv_row_view row;
-    uint8_t value[REDIS_EXPIRED_VALUE_BYTES];
+    uint8_t value[KEY_EXPIRED_VALUE_BYTES];
     int error = kv__row_get(machine, change.shard, change.key, &row);
     if (error != 0) {
         return error;

@@ -5,6 +5,7 @@
 #include "base/codec.h"
 #include "base/rng.h"
 #include "proto/methods.h"
+#include "proto/redis/messages_count.h"
 #include "server/auth/auth.h"
 #include "shardkv/machine/count/kv_count.h"
 #include "shardkv/store/store_failure.h"
@@ -25,24 +26,27 @@ struct count_call {
     struct charge memory;
     struct kv_count *count;
     uint64_t reply_ms; /* log time */
-    struct msg_count_response response;
+    struct kv_count_progress progress;
 };
 
 static void send_reply(struct count_call *call, int error, const char *text)
 {
     struct kv_service *service = call->service;
-    struct msg_count_response *response = &call->response;
-    if (error != 0) {
-        *response = (struct msg_count_response){0};
+    struct msg_count_response response = {0};
+    if (error == 0) {
+        response.counts = call->progress.counts;
+        response.shards = call->progress.shards;
+        response.started_ms = call->progress.started_ms;
+        response.is_building = call->progress.is_building;
     }
-    service__fill_header(service, call->request.shard, error, text, &response->header);
+    service__fill_header(service, call->request.shard, error, text, &response.header);
     if (error == ERR_SHARD_MOVING || error == ERR_WRONG_GROUP) {
         struct kv_table *table = kv_machine_table(service->options.machine);
-        (void)service__fill_source(service, table, call->request.shard, &response->header.route);
+        (void)service__fill_source(service, table, call->request.shard, &response.header.route);
         kv_table_unref(table);
     }
     struct buf reply = {0};
-    msg_count_response_encode(response, &reply);
+    msg_count_response_encode(&response, &reply);
     rpc_call_outcome(call->call, error);
     rpc_call_reply(call->call, &reply);
     buf_deinit(&reply);
@@ -66,9 +70,10 @@ static uint32_t readable_databases(const struct count_call *call)
 {
     uint32_t readable = 0;
     struct buf prefix = {0};
-    for (uint32_t db = 0; db < REDIS_DATABASES; db++) {
+    for (uint32_t db = 0; db < KEY_DATABASES; db++) {
         buf_clear(&prefix);
-        redis_database_prefix(&prefix, call->request.query.prefix, db);
+        buf_append_bytes(&prefix, call->request.query.prefix);
+        redis_key_convention.counting->append_database(&prefix, db);
         if ((call->request.query.databases >> db & 1) != 0 &&
             auth_reads_prefix(call->service->options.auth, rpc_call_caller(call->call),
                               buf_view(&prefix))) {
@@ -95,7 +100,11 @@ static int begin(struct count_call *call)
     }
     const struct clock *clock = service->options.clock;
     const struct kv_count_options options = {
-        .request = &call->request,
+        .counting = redis_key_convention.counting,
+        .query = call->request.query,
+        .shards = call->request.shards,
+        .map_version = call->request.header.map_version,
+        .started_ms = call->request.started_ms,
         .readable = readable_databases(call),
         .account = rpc_call_account(call->call),
         .random = rng_seed_from_system(),
@@ -133,9 +142,9 @@ static bool count_slice(void *context, bool stopping)
         error = begin(call);
     }
     if (error == 0) {
-        error = store_failure_stop(kv_count_step(call->count, &call->response), "count");
+        error = store_failure_stop(kv_count_step(call->count, &call->progress), "count");
     }
-    if (error == 0 && call->response.is_building &&
+    if (error == 0 && call->progress.is_building &&
         (is_first || node_log_time(call->service->options.node) < call->reply_ms)) {
         return false;
     }
@@ -163,7 +172,7 @@ static const char *find_fault(const struct msg_count_request *request)
     if (query->prefix.size == 0 || memchr(query->prefix.data, 0, query->prefix.size) != NULL) {
         return "'prefix' must not be empty or contain a zero byte";
     }
-    if (query->databases > REDIS_ALL_DATABASES) {
+    if (query->databases >> KEY_DATABASES != 0) {
         return "'databases' may select only the databases 0 to 15";
     }
     if (query->unix_ms > INT64_MAX) {

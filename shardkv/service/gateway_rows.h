@@ -4,7 +4,7 @@
 
 #include "base/rpc/rpc.h"
 #include "proto/command.h"
-#include "proto/keys/gateway_keys.h"
+#include "proto/keys/key_conventions.h"
 
 /* These return the first reserved prefix that is written, or NULL. */
 const struct gateway_keys *gateway_rows_of_op(const struct op *op);

@@ -4,7 +4,8 @@
 #define REDIS_STORAGE_KEY_COUNTS_H
 
 #include "gateway/redis/storage/store.h"
-#include "proto/redis/key_counts.h"
+#include "proto/keys/key_counts.h"
+#include "proto/redis/head_row.h"
 
 /* Suspends. As client_count_redis_keys; it sets the query's prefix and time. */
 int key_counts_fetch(struct store *store, struct key_count_query query, uint32_t timeout_ms,

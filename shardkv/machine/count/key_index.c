@@ -10,7 +10,6 @@
 #include "base/log.h"
 #include "base/metrics.h"
 #include "base/min_max.h"
-#include "proto/redis/placeholder.h"
 #include "shardkv/machine/data_row.h"
 #include "shardkv/machine/keys.h"
 
@@ -21,12 +20,11 @@ enum {
     WARNING_INTERVAL_MS = 10 * 60 * 1000,
     CLOCK_STEP_MS = 5000, /* the times of concurrent counts differ by less */
     JOURNAL_BYTES_MAX = 4 * 1024 * 1024,
-    TAG_AND_DEADLINE_BYTES = 9,
     REHASHED_KEYS_MAX = 1024,
     BYTES_PER_KEY_MAX = 32,
 };
 
-METRIC(key_index_bytes, GAUGE, "memory of the index that counts Redis keys")
+METRIC(key_index_bytes, GAUGE, "memory of the index that counts a gateway's keys")
 
 /* ---- memory ---- */
 
@@ -92,7 +90,7 @@ static void drop_database(struct key_index *index, struct indexed_database *data
 static void drop_prefix(struct key_index *index, size_t at)
 {
     struct indexed_prefix *prefix = index->prefixes.items[at];
-    for (uint32_t db = 0; db < REDIS_DATABASES; db++) {
+    for (uint32_t db = 0; db < KEY_DATABASES; db++) {
         drop_database(index, &prefix->databases[db]);
     }
     buf_deinit(&prefix->prefix);
@@ -136,10 +134,10 @@ static void enforce_limit(struct key_index *index)
     while (index->bytes > index->bytes_max) {
         struct indexed_database *largest = index->prefixes.items[0]->databases;
         size_t db = 0;
-        for (size_t i = 0; i < index->prefixes.count * REDIS_DATABASES; i++) {
-            struct indexed_prefix *prefix = index->prefixes.items[i / REDIS_DATABASES];
-            if (prefix->databases[i % REDIS_DATABASES].bytes > largest->bytes) {
-                db = i % REDIS_DATABASES;
+        for (size_t i = 0; i < index->prefixes.count * KEY_DATABASES; i++) {
+            struct indexed_prefix *prefix = index->prefixes.items[i / KEY_DATABASES];
+            if (prefix->databases[i % KEY_DATABASES].bytes > largest->bytes) {
+                db = i % KEY_DATABASES;
                 largest = &prefix->databases[db];
             }
         }
@@ -173,7 +171,7 @@ void key_index_advance(struct key_index *index, uint64_t now_ms)
     index->next_expiry_ms = now_ms + EXPIRY_INTERVAL_MS;
     for (size_t i = index->prefixes.count; i-- > 0;) {
         struct indexed_prefix *prefix = index->prefixes.items[i];
-        for (uint32_t db = 0; db < REDIS_DATABASES; db++) {
+        for (uint32_t db = 0; db < KEY_DATABASES; db++) {
             if (prefix->databases[db].used_ms + KEY_INDEX_UNUSED_MS < now_ms) {
                 drop_database(index, &prefix->databases[db]);
             }
@@ -191,8 +189,8 @@ uint64_t key_index_hash(const struct key_index *index, struct bytes row_key)
     return max_of(XXH3_64bits_withSeed(row_key.data, row_key.size, index->seed), 1);
 }
 
-int key_index_read_deadline(const struct store *store, uint32_t data_shard, struct bytes row_key,
-                            uint64_t *out)
+int key_index_read_deadline(const struct key_counting *counting, const struct store *store,
+                            uint32_t data_shard, struct bytes row_key, uint64_t *out)
 {
     struct store_key key;
     key_of_data(data_shard, row_key, &key);
@@ -200,7 +198,7 @@ int key_index_read_deadline(const struct store *store, uint32_t data_shard, stru
     struct data_row row;
     int error = store_get_head(store, store_key_view(&key), &stored);
     if (error == 0 && stored.omitted_bytes > 0 && data_row_decode(stored.bytes, &row) == 0 &&
-        row.value.size < TAG_AND_DEADLINE_BYTES) {
+        row.value.size < counting->deadline_bytes) {
         store->ops->value_release(store->store, &stored);
         stored = (struct store_value){0};
         error = store->ops->get(store->store, NULL, store_key_view(&key), &stored);
@@ -210,8 +208,8 @@ int key_index_read_deadline(const struct store *store, uint32_t data_shard, stru
         return error == ERR_NOT_FOUND ? 0 : error;
     }
     error = data_row_decode(stored.bytes, &row);
-    if (error == 0 && !redis_head_is_placeholder(row.value)) {
-        *out = redis_head_deadline(row.value);
+    if (error == 0) {
+        *out = counting->deadline_of(row.value);
     }
     store->ops->value_release(store->store, &stored);
     return error;
@@ -235,9 +233,11 @@ static void write_to_build(struct key_index *index, struct indexed_shard *shard,
     }
 }
 
-static int write_head(struct key_index *index, struct indexed_database *database,
+static int write_head(struct key_index *index, struct indexed_prefix *prefix, uint32_t db,
                       const struct store *store, uint32_t data_shard, const struct overlay_row *row)
 {
+    const struct key_counting *counting = prefix->counting;
+    struct indexed_database *database = &prefix->databases[db];
     struct indexed_shard *shard = find_shard(database, row->shard);
     if (shard == NULL) {
         return 0;
@@ -245,12 +245,11 @@ static int write_head(struct key_index *index, struct indexed_database *database
     if (shard == &index->empty) {
         shard = add_shard(index, database, row->shard);
     }
-    bool is_absent = row->deleted || redis_head_is_placeholder(row->value);
     struct head_change change = {.hash = key_index_hash(index, row->key),
                                  .new_ms =
-                                     is_absent ? KEY_ABSENT : redis_head_deadline(row->value)};
+                                     row->deleted ? KEY_ABSENT : counting->deadline_of(row->value)};
     if (shard->tally.is_compact || shard->next.is_compact) {
-        int error = key_index_read_deadline(store, data_shard, row->key, &change.old_ms);
+        int error = key_index_read_deadline(counting, store, data_shard, row->key, &change.old_ms);
         if (error != 0 || change.old_ms == change.new_ms) {
             return error;
         }
@@ -274,8 +273,8 @@ int key_index_write(struct key_index *index, const struct store *store, uint32_t
     for (size_t i = 0; i < index->prefixes.count && error == 0; i++) {
         struct indexed_prefix *prefix = index->prefixes.items[i];
         uint32_t db = 0;
-        if (redis_head_database(row->key, buf_view(&prefix->prefix), &db)) {
-            error = write_head(index, &prefix->databases[db], store, data_shard, row);
+        if (key_counting_find(prefix->counting, buf_view(&prefix->prefix), row->key, &db)) {
+            error = write_head(index, prefix, db, store, data_shard, row);
         }
     }
     return error;
@@ -286,9 +285,10 @@ void key_index_note(struct key_index *index, const struct overlay_row *row, bool
     for (size_t i = 0; i < index->prefixes.count; i++) {
         struct indexed_prefix *prefix = index->prefixes.items[i];
         uint32_t db = 0;
-        if (redis_head_database(row->key, buf_view(&prefix->prefix), &db)) {
+        if (key_counting_find(prefix->counting, buf_view(&prefix->prefix), row->key, &db)) {
             prefix->databases[db].position +=
-                !has_expired && (row->deleted || !redis_head_is_placeholder(row->value));
+                !has_expired &&
+                (row->deleted || prefix->counting->deadline_of(row->value) != KEY_ABSENT);
         }
     }
 }
@@ -297,7 +297,7 @@ void key_index_reset_shard(struct key_index *index, uint32_t shard)
 {
     index->arrival_ms = 0;
     for (size_t i = 0; i < index->prefixes.count; i++) {
-        for (uint32_t db = 0; db < REDIS_DATABASES; db++) {
+        for (uint32_t db = 0; db < KEY_DATABASES; db++) {
             struct indexed_database *database = &index->prefixes.items[i]->databases[db];
             database->position++;
             drop_shard(index, database, shard);
@@ -307,13 +307,13 @@ void key_index_reset_shard(struct key_index *index, uint32_t shard)
 
 /* ---- building ---- */
 
-struct indexed_prefix *key_index_use(struct key_index *index, struct bytes prefix,
-                                     struct key_index_user user)
+struct indexed_prefix *key_index_use(struct key_index *index, const struct key_counting *counting,
+                                     struct bytes prefix, struct key_index_user user)
 {
     size_t own_count = 0;
     for (size_t i = 0; i < index->prefixes.count; i++) {
         struct indexed_prefix *other = index->prefixes.items[i];
-        if (bytes_equal(buf_view(&other->prefix), prefix)) {
+        if (other->counting == counting && bytes_equal(buf_view(&other->prefix), prefix)) {
             other->used_ms = index->now_ms;
             return other;
         }
@@ -325,9 +325,10 @@ struct indexed_prefix *key_index_use(struct key_index *index, struct bytes prefi
     }
     struct indexed_prefix *added = mem_calloc(1, sizeof(*added));
     buf_append_bytes(&added->prefix, prefix);
+    added->counting = counting;
     added->account = user.account;
     added->used_ms = index->now_ms;
-    for (uint32_t db = 0; db < REDIS_DATABASES; db++) {
+    for (uint32_t db = 0; db < KEY_DATABASES; db++) {
         added->databases[db].position = user.random;
     }
     ARRAY_PUSH(&index->prefixes, added);

@@ -1,6 +1,6 @@
-/* The in-memory index from which a replica counts Redis keys (docs/internals/redis-gateway.md). It
- * is derived from the rows, and exists only for databases that clients ask about. Nothing replicated
- * depends on it. Hold the apply lock; pointers are valid until it is released. */
+/* The in-memory index from which a replica counts a gateway's keys, as a `struct key_counting` defines
+ * them. It is derived from the rows, and exists only for databases that clients ask about. Nothing
+ * replicated depends on it. Hold the apply lock; pointers are valid until it is released. */
 #ifndef SHARDKV_MACHINE_COUNT_KEY_INDEX_H
 #define SHARDKV_MACHINE_COUNT_KEY_INDEX_H
 
@@ -36,10 +36,11 @@ struct indexed_database {
 };
 
 struct indexed_prefix {
+    const struct key_counting *counting;
     struct buf prefix;
     uint64_t account; /* that asked first */
     uint64_t used_ms;
-    struct indexed_database databases[REDIS_DATABASES];
+    struct indexed_database databases[KEY_DATABASES];
 };
 
 struct key_index { /* the owner sets `seed`, and zeroes the rest */
@@ -76,13 +77,13 @@ struct key_index_user {
     uint64_t random;
 };
 /* Finds or adds it. NULL: there are too many. */
-struct indexed_prefix *key_index_use(struct key_index *index, struct bytes prefix,
-                                     struct key_index_user user);
+struct indexed_prefix *key_index_use(struct key_index *index, const struct key_counting *counting,
+                                     struct bytes prefix, struct key_index_user user);
 /* Any thread. */
 uint64_t key_index_hash(const struct key_index *index, struct bytes row_key);
-/* The stored head's redis_head_deadline, or KEY_ABSENT. An error is the store's. */
-int key_index_read_deadline(const struct store *store, uint32_t data_shard, struct bytes row_key,
-                            uint64_t *out) MUST_USE;
+/* The stored head's deadline. An error is the store's. */
+int key_index_read_deadline(const struct key_counting *counting, const struct store *store,
+                            uint32_t data_shard, struct bytes row_key, uint64_t *out) MUST_USE;
 /* Drops a compact tally that has few keys left. Begins to rebuild one that nears its horizon. */
 void key_index_review(struct key_index *index, struct indexed_database *database, uint32_t number);
 /* Begins its build if necessary. NULL: the database does not fit into memory. This function and

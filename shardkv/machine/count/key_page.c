@@ -3,7 +3,6 @@
 #include "shardkv/machine/count/key_page.h"
 
 #include "base/metrics.h"
-#include "proto/redis/placeholder.h"
 #include "shardkv/machine/kv_machine_internal.h"
 
 enum {
@@ -12,26 +11,29 @@ enum {
     SKIPPED_ROWS_MAX = 128, /* after so many auxiliary rows of one key, a seek is cheaper */
 };
 
-METRIC(key_index_scanned_count, COUNTER, "rows read to build the index that counts Redis keys")
+METRIC(key_index_scanned_count, COUNTER,
+       "rows read to build the index that counts a gateway's keys")
 
 static struct bytes row_key_in(struct bytes store_key)
 {
     return bytes_of(store_key.data + KEY_PREFIX_BYTES, store_key.size - KEY_PREFIX_BYTES);
 }
 
-static void set_cursor(struct key_index_page *page, struct bytes store_key)
+static void set_cursor(const struct key_counting *counting, struct key_index_page *page,
+                       struct bytes store_key)
 {
     buf_clear(&page->cursor);
     buf_append_bytes(&page->cursor, row_key_in(store_key));
-    redis_skip_auxiliary_rows(&page->cursor);
+    counting->skip_auxiliary_rows(&page->cursor);
 }
 
 /* Also moves the cursor to the span's end. */
-static void plan_span(struct kv_machine *machine, struct bytes prefix, struct key_index_page *page,
-                      struct key_span *span)
+static void plan_span(struct kv_machine *machine, const struct key_counting *counting,
+                      struct bytes prefix, struct key_index_page *page, struct key_span *span)
 {
     struct buf bound = {0};
-    redis_database_prefix(&bound, prefix, page->db);
+    buf_append_bytes(&bound, prefix);
+    counting->append_database(&bound, page->db);
     key_of_data(kv__data_shard(machine, page->shard), buf_view(&bound), &span->from);
     bound.data[bound.size - 1]++;
     key_of_data(kv__data_shard(machine, page->shard), buf_view(&bound), &span->to);
@@ -45,12 +47,13 @@ static void plan_span(struct kv_machine *machine, struct bytes prefix, struct ke
     buf_clear(&bound);
     buf_append_bytes(&bound, row_key_in(store_key_view(&span->to)));
     kv__shorten(machine, NULL, span, PAGE_ROWS, false);
-    set_cursor(page, store_key_view(&span->to));
+    set_cursor(counting, page, store_key_view(&span->to));
     page->is_last = bytes_compare(buf_view(&page->cursor), buf_view(&bound)) >= 0;
     buf_deinit(&bound);
 }
 
-static int read_heads(struct kv_machine *machine, struct bytes prefix, struct key_index_page *page,
+static int read_heads(struct kv_machine *machine, const struct key_counting *counting,
+                      struct bytes prefix, struct key_index_page *page,
                       struct store_iterator *iterator)
 {
     const struct store_ops *ops = machine->store.ops;
@@ -58,7 +61,7 @@ static int read_heads(struct kv_machine *machine, struct bytes prefix, struct ke
     size_t skipped_rows = 0;
     for (size_t bytes = 0; ops->iterator_valid(iterator); ops->iterator_next(iterator), rows++) {
         if (rows == PAGE_ROWS || skipped_rows++ == SKIPPED_ROWS_MAX || bytes >= PAGE_VALUE_BYTES) {
-            set_cursor(page, ops->iterator_key(iterator));
+            set_cursor(counting, page, ops->iterator_key(iterator));
             page->is_last = false;
             break;
         }
@@ -70,10 +73,11 @@ static int read_heads(struct kv_machine *machine, struct bytes prefix, struct ke
         bytes += row.value.size;
         struct bytes key = row_key_in(ops->iterator_key(iterator));
         uint32_t db = 0;
-        if (redis_head_database(key, prefix, &db)) {
+        if (key_counting_find(counting, prefix, key, &db)) {
             uint64_t hash = key_index_hash(&machine->key_index, key);
-            if (!redis_head_is_placeholder(row.value)) {
-                ARRAY_PUSH(&page->keys, (struct key_slot){hash, redis_head_deadline(row.value)});
+            uint64_t deadline_ms = counting->deadline_of(row.value);
+            if (deadline_ms != KEY_ABSENT) {
+                ARRAY_PUSH(&page->keys, (struct key_slot){hash, deadline_ms});
             }
             skipped_rows = 0;
         }
@@ -82,11 +86,12 @@ static int read_heads(struct kv_machine *machine, struct bytes prefix, struct ke
     return ops->iterator_error(iterator);
 }
 
-int key_page_build(struct kv_machine *machine, struct bytes prefix, struct key_index_page *page)
+int key_page_build(struct kv_machine *machine, const struct key_counting *counting,
+                   struct bytes prefix, struct key_index_page *page)
 {
     const struct store_ops *ops = machine->store.ops;
     struct key_span span;
-    plan_span(machine, prefix, page, &span);
+    plan_span(machine, counting, prefix, page, &span);
     struct bytes from = store_key_view(&span.from);
     struct bytes to = store_key_view(&span.to);
     kv__apply_lock(machine);
@@ -98,7 +103,7 @@ int key_page_build(struct kv_machine *machine, struct bytes prefix, struct key_i
     if (ops->iterator_prepare != NULL) {
         ops->iterator_start(iterator);
     }
-    int error = read_heads(machine, prefix, page, iterator);
+    int error = read_heads(machine, counting, prefix, page, iterator);
     ops->iterator_destroy(iterator);
     kv__apply_lock(machine);
     if (error != 0) {

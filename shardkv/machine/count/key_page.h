@@ -7,7 +7,7 @@
 
 /* Reads a planned page, and adds it to the index. Enter the gate, but do not hold the apply lock. An
  * error is the store's. */
-int key_page_build(struct kv_machine *machine, struct bytes prefix,
-                   struct key_index_page *page) MUST_USE;
+int key_page_build(struct kv_machine *machine, const struct key_counting *counting,
+                   struct bytes prefix, struct key_index_page *page) MUST_USE;
 
 #endif

@@ -28,7 +28,7 @@ size_t key_set_bytes(const struct key_set *set)
 void key_totals_add(struct key_totals *totals, uint64_t deadline_ms, int64_t delta)
 {
     totals->count += (size_t)delta;
-    totals->intent_count += deadline_ms == REDIS_INTENT_DEADLINE ? (size_t)delta : 0;
+    totals->undecided_count += deadline_ms == KEY_UNDECIDED ? (size_t)delta : 0;
     if (deadline_ms <= INT64_MAX) {
         totals->expiring_count += (size_t)delta;
         totals->deadline_sum_ms += (__uint128_t)delta * deadline_ms;
@@ -128,11 +128,11 @@ size_t key_set_subtract_overdue(struct key_set *set, uint64_t unix_ms, struct ke
         if (set->earliest_ms[block] > unix_ms) {
             continue;
         }
-        uint64_t earliest_ms = REDIS_NO_DEADLINE;
+        uint64_t earliest_ms = KEY_NO_DEADLINE;
         size_t end = min_of(set->capacity, (block + 1) * BLOCK_SLOTS);
         for (size_t i = block * BLOCK_SLOTS; i < end; i++) {
             const struct key_slot *slot = &set->slots[i];
-            uint64_t deadline_ms = slot->hash != 0 ? slot->deadline_ms : REDIS_NO_DEADLINE;
+            uint64_t deadline_ms = slot->hash != 0 ? slot->deadline_ms : KEY_NO_DEADLINE;
             earliest_ms = min_of(earliest_ms, deadline_ms);
             if (deadline_ms <= unix_ms) {
                 key_totals_add(live, deadline_ms, -1);

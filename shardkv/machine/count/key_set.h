@@ -1,9 +1,9 @@
-/* A set of key hashes, each with its redis_head_deadline. It takes 20 to 30 bytes for each key while it
+/* A set of key hashes, each with its deadline. It takes 20 to 30 bytes for each key while it
  * grows. A zeroed set is empty. A hash must not be 0. Not thread-safe. */
 #ifndef SHARDKV_MACHINE_COUNT_KEY_SET_H
 #define SHARDKV_MACHINE_COUNT_KEY_SET_H
 
-#include "proto/redis/key_counts.h"
+#include "proto/keys/key_counts.h"
 
 struct key_slot {
     uint64_t hash; /* 0: free */
@@ -14,7 +14,7 @@ struct key_totals {
     __uint128_t deadline_sum_ms; /* of the expiring keys */
     size_t count;
     size_t expiring_count;
-    size_t intent_count;
+    size_t undecided_count;
 };
 
 void key_totals_add(struct key_totals *totals, uint64_t deadline_ms, int64_t delta);

@@ -165,7 +165,7 @@ size_t key_tally_count(struct key_tally *tally, uint64_t unix_ms, struct key_cou
             work += 2;
         }
     }
-    out->is_approximate |= live.intent_count > 0;
+    out->is_approximate |= live.undecided_count > 0;
     out->keys += live.count;
     out->expiring += live.expiring_count;
     out->overdue += tally->overdue_count + tally->keys.totals.count - live.count;

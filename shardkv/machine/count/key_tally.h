@@ -7,8 +7,6 @@
 #include "base/containers/array.h"
 #include "shardkv/machine/count/key_set.h"
 
-enum { KEY_ABSENT = 0 }; /* in place of a redis_head_deadline */
-
 struct head_change {
     uint64_t hash;
     uint64_t old_ms;

@@ -8,6 +8,7 @@
 
 #include "base/codec.h"
 #include "base/min_max.h"
+#include "proto/messages/messages.h"
 #include "shardkv/machine/count/key_page.h"
 #include "shardkv/machine/kv_machine_internal.h"
 #include "shardkv/machine/ranges/tombstones.h"
@@ -62,8 +63,8 @@ struct kv_count *kv_count_create(struct kv_machine *machine, const struct kv_cou
     struct kv_count *count = mem_calloc(1, sizeof(*count));
     count->machine = machine;
     count->options = *options;
-    count->query = &options->request->query;
-    count->started_ms = options->request->started_ms;
+    count->query = &count->options.query;
+    count->started_ms = options->started_ms;
     count->counts.readable = count->counts.known = options->readable;
     struct kv_table *table = kv_machine_table(machine);
     count->shard_count = table->shard_count;
@@ -72,7 +73,7 @@ struct kv_count *kv_count_create(struct kv_machine *machine, const struct kv_cou
     while (count->shard_count > 0 && !reader.failed && reader_left(&reader) > 0) {
         struct bytes row_key = get_sized(&reader, KEY_BYTES_MAX);
         struct excluded_key key = {0};
-        if (redis_head_database(row_key, count->query->prefix, &key.db)) {
+        if (key_counting_find(options->counting, count->query->prefix, row_key, &key.db)) {
             key.shard = shard_map_find(table->map, row_key);
             key.row_key = row_key;
             ARRAY_PUSH(&count->excluded, key);
@@ -121,7 +122,7 @@ static void plan_page(struct kv_count *count, uint32_t number, uint32_t db,
 static bool awaits_build(struct kv_count *count, struct indexed_prefix *prefix)
 {
     struct key_index *index = &count->machine->key_index;
-    for (uint32_t db = 0; db < REDIS_DATABASES && !count->query->positions_only; db++) {
+    for (uint32_t db = 0; db < KEY_DATABASES && !count->query->positions_only; db++) {
         if (!is_wanted(count, db)) {
             continue;
         }
@@ -154,7 +155,8 @@ static bool writes_head(struct kv_count *count, const struct txn_entry *entry)
         const struct txn_step *step = &entry->steps[i];
         uint32_t db = 0;
         count->work += ITEM_WORK;
-        if (txn_step_writes(step) && redis_head_database(step->key, prefix, &db) &&
+        if (txn_step_writes(step) &&
+            key_counting_find(count->options.counting, prefix, step->key, &db) &&
             is_wanted(count, db)) {
             return true;
         }
@@ -199,7 +201,7 @@ static void subtract_excluded(struct kv_count *count, const struct indexed_prefi
             const struct key_slot *slot = key_set_find(&tally->keys, hash);
             deadline_ms = slot != NULL ? slot->deadline_ms : KEY_ABSENT;
         } else if (read_count++ < SHARD_READS_MAX) {
-            count->error = key_index_read_deadline(&count->machine->store,
+            count->error = key_index_read_deadline(prefix->counting, &count->machine->store,
                                                    kv__data_shard(count->machine, key->shard),
                                                    key->row_key, &deadline_ms);
         } else {
@@ -232,7 +234,7 @@ static void add_database(struct kv_count *count, struct indexed_database *databa
 
 static void add_shard(struct kv_count *count, struct indexed_prefix *prefix)
 {
-    for (uint32_t db = 0; db < REDIS_DATABASES; db++) {
+    for (uint32_t db = 0; db < KEY_DATABASES; db++) {
         if (is_wanted(count, db)) {
             add_database(count, &prefix->databases[db], db);
         }
@@ -248,7 +250,7 @@ static void add_shard(struct kv_count *count, struct indexed_prefix *prefix)
 static int check_map(const struct kv_count *count)
 {
     const struct shard_map *map = count->machine->map;
-    uint64_t known = count->options.request->header.map_version;
+    uint64_t known = count->options.map_version;
     if (!shard_map_is_range(map, count->shard)) {
         return shard_map_check(map, count->shard, count->keys, known);
     }
@@ -265,7 +267,7 @@ static void count_shards(struct kv_count *count, struct indexed_prefix *prefix)
     for (count->work = 0; count->shard < count->shard_count && count->work < STEP_WORK;
          count->shard++) {
         const struct shard_record *record = kv__shard(machine, count->shard);
-        if (!msg_scan_has_shard(count->options.request->shards, count->shard) || record == NULL ||
+        if (!msg_scan_has_shard(count->options.shards, count->shard) || record == NULL ||
             kv__serves(machine, record) != 0) {
             continue;
         }
@@ -299,7 +301,8 @@ static void advance(struct kv_count *count)
     count->started_ms =
         count->started_ms != 0 ? max_of(count->started_ms, index->arrival_ms) : index->now_ms;
     const struct key_index_user user = {.account = options->account, .random = options->random};
-    struct indexed_prefix *prefix = key_index_use(index, count->query->prefix, user);
+    struct indexed_prefix *prefix =
+        key_index_use(index, options->counting, count->query->prefix, user);
     if (prefix == NULL) {
         count->counts.known = 0;
         return;
@@ -312,12 +315,12 @@ static void advance_refresh(struct kv_count *count)
 {
     const struct key_index_user user = {.account = count->options.account,
                                         .random = count->options.random};
-    struct indexed_prefix *prefix =
-        key_index_use(&count->machine->key_index, count->query->prefix, user);
+    struct indexed_prefix *prefix = key_index_use(
+        &count->machine->key_index, count->options.counting, count->query->prefix, user);
     for (; prefix != NULL && count->refreshed_count < count->shard_count;
          count->refreshed_count++) {
         uint32_t number = count->refreshed_count;
-        for (uint32_t db = 0; db < REDIS_DATABASES; db++) {
+        for (uint32_t db = 0; db < KEY_DATABASES; db++) {
             const struct indexed_database *database = &prefix->databases[db];
             const struct indexed_shard *shard =
                 number < database->shards.count ? database->shards.items[number] : NULL;
@@ -338,7 +341,8 @@ static int run_step(struct kv_count *count, void (*locked_part)(struct kv_count 
         return error;
     }
     if (count->page.build_step != 0) {
-        count->error = key_page_build(count->machine, count->query->prefix, &count->page);
+        count->error = key_page_build(count->machine, count->options.counting, count->query->prefix,
+                                      &count->page);
     }
     if (count->error == 0 && count->counts.known != 0) {
         kv__apply_lock(count->machine);
@@ -356,7 +360,7 @@ int kv_count_refresh(struct kv_count *count, bool *is_done)
     return error;
 }
 
-int kv_count_step(struct kv_count *count, struct msg_count_response *out)
+int kv_count_step(struct kv_count *count, struct kv_count_progress *out)
 {
     int error = run_step(count, advance);
     out->counts = count->counts;

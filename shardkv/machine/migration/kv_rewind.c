@@ -2,7 +2,7 @@
 #include "shardkv/machine/migration/kv_rewind.h"
 
 #include "base/codec.h"
-#include "proto/etcd/prefix.h"
+#include "proto/keys/key_conventions.h"
 
 void kv__rewind_note(struct kv_machine *machine, uint32_t shard)
 {
@@ -12,61 +12,55 @@ void kv__rewind_note(struct kv_machine *machine, uint32_t shard)
     }
 }
 
-static int read_head(struct kv_machine *machine, const struct kv_row_change *at,
-                     struct etcd_head *head, bool *found)
+/* Empty: the row is absent, or has a TTL, which no head has. */
+static struct bytes head_in(const struct kv_row_view *row)
 {
-    struct kv_row_view row;
-    int error = kv__row_get(machine, at->shard, at->key, &row);
-    *found = error == 0 && row.found && row.filed_ms == 0 && etcd_head_decode(row.row.value, head);
-    kv__row_release(machine, &row);
-    return error;
+    return row->found && row->filed_ms == 0 ? row->row.value : BYTES_EMPTY;
 }
 
-static void set_marked(struct kv_row_change *change, struct etcd_head head, struct buf *value)
+static void set_value(struct kv_row_change *change, const struct buf *value)
 {
-    head.is_rewound = true;
-    etcd_head_encode(&head, value);
     change->kind = KV_ROW_APPEND; /* to an empty base, which copies the value */
     change->value = buf_view(value);
 }
 
-static int mark_head(struct kv_machine *machine, uint32_t shard, struct bytes name)
+static int mark_head(struct kv_machine *machine, const struct key_marking *marking, uint32_t shard,
+                     struct bytes key)
 {
-    struct buf key = {0};
     struct buf value = {0};
-    struct etcd_head head;
-    bool found;
-    etcd_row_key(name, ETCD_ROW_HEAD, 0, &key);
-    /* Watchers must not see a change to a copy that may prove stale. They get a gap instead. */
-    struct kv_row_change change = {
-        .shard = shard, .key = buf_view(&key), .skips_log = machine->shards[shard].is_suspect};
-    int error = read_head(machine, &change, &head, &found);
+    struct kv_row_view row;
+    int error = kv__row_get(machine, shard, key, &row);
+    bool found = error == 0 && marking->mark(head_in(&row), &value);
+    kv__row_release(machine, &row);
     if (found) {
-        set_marked(&change, head, &value);
+        /* Watchers must not see a change to a copy that may prove stale. They get a gap instead. */
+        struct kv_row_change change = {
+            .shard = shard, .key = key, .skips_log = machine->shards[shard].is_suspect};
+        set_value(&change, &value);
         (void)kv__change_row(machine, &change);
         error = kv__write_overlay(machine); /* it borrows the key */
         machine->table_dirty = true;
     }
-    buf_deinit(&key);
     buf_deinit(&value);
     return error;
 }
 
-/* Replaces `key` with the prefix of the first keyspace after it. Empty: there is none. */
-static int seek_keyspace(struct kv_machine *machine, uint32_t shard, struct buf *key)
+/* Replaces `key` with the first keyspace after it. Empty: there is none. */
+static int seek_keyspace(struct kv_machine *machine, const struct key_marking *marking,
+                         uint32_t shard, struct buf *key)
 {
     const struct store_ops *ops = machine->store.ops;
     struct key_span span;
     key_of_data(shard, buf_view(key), &span.from);
-    key_of_data(shard, bytes_of_string(ETCD_ALL_KEYSPACES "\xff"), &span.to);
+    key_of_data(shard, marking->keys.end, &span.to);
     struct store_iterator *rows = ops->iterator_create(
         machine->store.store, NULL, store_key_view(&span.from), store_key_view(&span.to));
     for (buf_clear(key); ops->iterator_valid(rows); ops->iterator_next(rows)) {
         struct bytes stored = ops->iterator_key(rows);
-        struct bytes name = etcd_keyspace_of(
+        struct bytes keyspace = marking->keyspace_of(
             bytes_of(stored.data + KEY_PREFIX_BYTES, stored.size - KEY_PREFIX_BYTES));
-        if (name.size > 0) {
-            etcd_row_prefix(name, key);
+        if (keyspace.size > 0) {
+            buf_append_bytes(key, keyspace);
             break;
         }
     }
@@ -75,17 +69,19 @@ static int seek_keyspace(struct kv_machine *machine, uint32_t shard, struct buf 
     return error;
 }
 
-static int mark_shard(struct kv_machine *machine, uint32_t shard)
+static int mark_shard(struct kv_machine *machine, const struct key_marking *marking, uint32_t shard)
 {
-    struct buf prefix = {0};
-    buf_append_bytes(&prefix, bytes_of_string(ETCD_ALL_KEYSPACES));
-    int error = seek_keyspace(machine, shard, &prefix);
-    while (error == 0 && prefix.size > 0) {
-        error = mark_head(machine, shard, etcd_keyspace_of(buf_view(&prefix)));
-        prefix.data[prefix.size - 1]++;
-        error = error != 0 ? error : seek_keyspace(machine, shard, &prefix);
+    struct buf key = {0};
+    buf_append_bytes(&key, marking->keys.start);
+    int error = seek_keyspace(machine, marking, shard, &key);
+    while (error == 0 && key.size > 0) {
+        buf_append_bytes(&key, marking->head_suffix);
+        error = mark_head(machine, marking, shard, buf_view(&key));
+        key.size -= marking->head_suffix.size;
+        key.data[key.size - 1]++;
+        error = error != 0 ? error : seek_keyspace(machine, marking, shard, &key);
     }
-    buf_deinit(&prefix);
+    buf_deinit(&key);
     return error;
 }
 
@@ -95,7 +91,12 @@ int kv__rewind_mark_heads(struct kv_machine *machine)
     int error = 0;
     while (error == 0 && reader_left(&shards) > 0) {
         uint32_t shard = get_u32(&shards);
-        error = machine->shards[shard].state == SHARD_SERVING ? mark_shard(machine, shard) : 0;
+        for (size_t i = 0; error == 0 && key_conventions[i] != NULL; i++) {
+            const struct key_marking *marking = key_conventions[i]->marking;
+            if (marking != NULL && machine->shards[shard].state == SHARD_SERVING) {
+                error = mark_shard(machine, marking, shard);
+            }
+        }
     }
     buf_deinit(&machine->rewound_shards);
     return error;
@@ -104,19 +105,17 @@ int kv__rewind_mark_heads(struct kv_machine *machine)
 int kv__rewind_keep_mark(struct kv_machine *machine, struct kv_row_change *change,
                          struct buf *value)
 {
-    struct etcd_head next;
-    struct etcd_head stored;
-    struct bytes name;
-    enum etcd_row_kind kind;
-    uint64_t number;
-    bool found;
-    if (!etcd_row_parse(change->key, &name, &kind, &number) || kind != ETCD_ROW_HEAD ||
-        !etcd_head_decode(change->value, &next)) {
+    const struct key_marking *marking = key_conventions_marking(change->key);
+    if (marking == NULL || !marking->mark(change->value, value)) {
         return 0;
     }
-    int error = read_head(machine, change, &stored, &found);
-    if (found && stored.is_rewound && stored.epoch == next.epoch) {
-        set_marked(change, next, value);
+    struct kv_row_view row;
+    int error = kv__row_get(machine, change->shard, change->key, &row);
+    if (error == 0 && marking->keeps_mark(head_in(&row), change->value)) {
+        set_value(change, value);
+    } else {
+        buf_deinit(value);
     }
+    kv__row_release(machine, &row);
     return error;
 }

@@ -1,5 +1,5 @@
-/* Tells etcd gateways that a forced recovery may have lost commits, by setting `is_rewound` in the
- * head of each keyspace before its shard serves again. Every read and commit of a gateway involves
+/* Tells gateways that a forced recovery may have lost commits, by marking the head of each keyspace
+ * (`struct key_marking`) before its shard serves again. Every read and commit of such a gateway involves
  * the head, so none can miss the mark. The mark migrates with the rows. Apply thread. */
 #ifndef SHARDKV_MACHINE_KV_REWIND_H
 #define SHARDKV_MACHINE_KV_REWIND_H

@@ -12,7 +12,7 @@
  * - Point-in-time recovery: the tombstone is a marker in the change history. The journal stores
  *   it, and a restore applies it.
  * - Splits and merges: tombstones follow their keys.
- * - Migrations, Redis key counts: they wait. The source continues to serve the shard, unless it
+ * - Migrations, key counts: they wait. The source continues to serve the shard, unless it
  *   is already frozen.
  * - Bulk loads: they fall back to puts. */
 #include "shardkv/machine/ranges/kv_tombstones.h"

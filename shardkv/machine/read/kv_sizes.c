@@ -1,7 +1,7 @@
 /* See kv_sizes.h. */
 #include "shardkv/machine/read/kv_sizes.h"
 
-#include "proto/keys/redis_split_keys.h"
+#include "proto/keys/key_conventions.h"
 #include "shardkv/machine/kv_machine_internal.h"
 #include "shardkv/store/space/size_estimate.h"
 
@@ -62,17 +62,17 @@ static struct bytes user_key(struct bytes store_key)
     return bytes_of(store_key.data + KEY_PREFIX_BYTES, store_key.size - KEY_PREFIX_BYTES);
 }
 
-/* The bound for a median, which is a store key. Only a whole key shows whether it is a Redis page, so
- * a median that may lie after a Redis key's head row costs one seek. */
+/* The bound for a median, which is a store key. It may be only the start of a row's key. */
 static struct bytes bound_of(const struct store *store, struct bytes median, struct bytes to)
 {
-    struct bytes bound = redis_channels_bound(user_key(median));
-    if (memchr(bound.data, 0, bound.size) == NULL) {
+    bool needs_key = false;
+    struct bytes bound = key_conventions_split_bound(user_key(median), &needs_key);
+    if (!needs_key) {
         return bound;
     }
     struct store_iterator *rows = store->ops->iterator_create(store->store, NULL, median, to);
     if (store->ops->iterator_valid(rows)) {
-        struct bytes head = redis_split_key(user_key(store->ops->iterator_key(rows)));
+        struct bytes head = key_conventions_split_key(user_key(store->ops->iterator_key(rows)));
         bound.size = bytes_has_prefix(bound, head) ? head.size : bound.size;
     }
     store->ops->iterator_destroy(rows);

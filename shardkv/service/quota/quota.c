@@ -8,11 +8,11 @@
  * once per group and Observe round, per 1,024 keys of a large one, and per 10 ms of requested
  * pause. A group transaction counts once per shard, in full. The gateway's further writes count up
  * to the next second's allowance. A throttled client sends no group transactions. Up to 16 reads
- * per second of the Redis notification setting are free. */
+ * per second of a setting that gateways poll are free. */
 #include "shardkv/service/quota/quota.h"
 
 #include "base/assert.h"
-#include "proto/keys/redis_event_keys.h"
+#include "proto/keys/key_conventions.h"
 #include "proto/transaction.h"
 #include "shardkv/service/quota/allowance.h"
 #include "shardkv/service/quota/bucket.h"
@@ -29,7 +29,7 @@
  * rest by the shards, so that a group finds something when clients turn to it. */
 static const double SHARED_BY_USE = 0.9;
 
-/* Redis gateways poll a setting with their users' credentials. So many of those reads are free. */
+/* Gateways poll a setting with their users' credentials. So many of those reads are free. */
 enum { FREE_POLLS_PER_S = 16 };
 
 enum { ALLOWANCE_WAIT_MS = 20 }; /* the retry delay of a write that waits for an allowance */
@@ -546,7 +546,7 @@ static void judge(struct quota_gate *gate, const struct touched *touched, struct
 static bool admit_poll(struct quota_gate *gate, const struct op *op, const struct touched *touched,
                        const struct judged *judged)
 {
-    if (op->kind != OP_GET || redis_setting_database(op->key).size == 0) {
+    if (op->kind != OP_GET || !key_conventions_is_polled(op->key)) {
         return false;
     }
     for (uint32_t i = 0; i < gate->count; i++) {

@@ -4,7 +4,7 @@
 #include "base/assert.h"
 #include "base/rng.h"
 #include "proto/answered.h"
-#include "proto/keys/redis_split_keys.h"
+#include "proto/keys/key_conventions.h"
 
 #include <pthread.h>
 #include <stdatomic.h>
@@ -108,7 +108,7 @@ static struct draw draw_samples(struct load_sampler *sampler, uint32_t operation
 static void record(struct load_sampler *sampler, const struct draw *draw, struct bytes key,
                    bool is_write)
 {
-    key = redis_split_key(key);
+    key = key_conventions_split_key(key);
     key.size = key.size < SAMPLE_KEY_BYTES_MAX ? key.size : SAMPLE_KEY_BYTES_MAX;
     pthread_mutex_lock(&sampler->mutex);
     struct load_sample *sample = &sampler->ring[sampler->sample_count % SAMPLES_MAX];

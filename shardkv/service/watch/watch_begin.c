@@ -93,7 +93,7 @@ static int judge(const struct key_watch *hub, const struct watch *watch, char te
     struct bytes name = bytes_of(watch->name, watch->what == WATCH_TAG ? 0 : watch->name_size);
     char why[RPC_ERROR_TEXT_BYTES_MAX];
     if (!auth_is_on(hub->guard) ||
-        (watch->filter == WATCH_FILTER_REDIS_EVENTS &&
+        (watch->filter != NULL && watch->filter->authorizes_each_key &&
          auth_may_use_part(hub->options.auth, watch->watcher->caller, name)) ||
         auth_judge_read(hub->options.auth, watch->watcher->caller, METHOD_KV_WATCH,
                         &(struct roles_range){.prefix = name}, why) == 0) {
@@ -143,7 +143,7 @@ void watch__ask(struct key_watch *hub, struct watcher *watcher,
                             .follows_ranges = request->follows_ranges,
                             .after = request->after,
                             .what = request->what,
-                            .filter = (enum watch_filter)request->filter,
+                            .filter = key_conventions_filter(request->filter),
                             .name_size = request->name.size};
     if (request->name.size > 0) {
         memcpy(watch->name, request->name.data, request->name.size);

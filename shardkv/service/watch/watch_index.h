@@ -9,7 +9,7 @@
 
 #include "base/bytes.h"
 #include "base/containers/hash_table.h"
-#include "proto/keys/redis_event_keys.h"
+#include "proto/keys/key_conventions.h"
 #include "proto/limits.h"
 #include "proto/messages/messages.h"
 
@@ -38,7 +38,7 @@ struct watch {
     uint64_t prefix_version; /* of the newest ordered prefix that was announced to it */
     uint64_t map_view;       /* as in WatchKeysResponse */
     enum watch_what what;
-    enum watch_filter filter;
+    const struct change_filter *filter; /* NULL: none */
     size_t name_size;
     uint8_t name[];
 };

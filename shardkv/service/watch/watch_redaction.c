@@ -3,7 +3,7 @@
  * Most watches were authorized for their whole prefix. Their bounds are only clipped to it, so their
  * positions stay valid when permissions change.
  *
- * The watch for Redis keyspace notifications is the exception: it covers a database of which the
+ * A watch whose filter authorizes each key is the exception: it covers a prefix of which the
  * user may read only a part. The leader redacts its bounds by the view, and names the view ID.
  * When that ID changes, the watch reports a loss, and the gateway disconnects its subscribers. */
 #include "shardkv/service/watch/key_watch_internal.h"
@@ -18,8 +18,8 @@ static struct bytes prefix_of(const struct watch *watch)
 void watch__adopt_view(struct watch *watch, const struct shard_map *map)
 {
     const struct map_view *view = &watch->watcher->view;
-    bool has_hidden_keys =
-        watch->filter == WATCH_FILTER_REDIS_EVENTS && !map_view_has(view, prefix_of(watch));
+    bool has_hidden_keys = watch->filter != NULL && watch->filter->authorizes_each_key &&
+                           !map_view_has(view, prefix_of(watch));
     bool is_range = map == NULL || shard_map_is_range(map, watch->shard);
     watch->map_view = has_hidden_keys && is_range ? view->id : 0;
 }

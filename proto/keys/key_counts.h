@@ -1,8 +1,8 @@
-/* The question and the result of Kv.CountRedisKeys; proto/shardkv.proto describes the fields. */
-#ifndef PROTO_REDIS_KEY_COUNTS_H
-#define PROTO_REDIS_KEY_COUNTS_H
+/* The query and the result of a count of a gateway's keys; proto/shardkv.proto describes the fields. */
+#ifndef PROTO_KEYS_KEY_COUNTS_H
+#define PROTO_KEYS_KEY_COUNTS_H
 
-#include "proto/redis/head_row.h"
+#include "proto/keys/key_conventions.h"
 
 enum { KEY_COUNT_EXCLUDED_BYTES_MAX = 256 * 1024 };
 
@@ -27,7 +27,7 @@ struct key_count {
 struct key_counts {
     uint32_t readable; /* these two are sets of databases */
     uint32_t known;
-    struct key_count databases[REDIS_DATABASES];
+    struct key_count databases[KEY_DATABASES];
 };
 
 #endif
