@@ -1,1 +1,1 @@
-skv_room(NAME base)
+skv_room(NAME base LIBRARIES ${UNISTRING_LIBRARY})

@@ -17,6 +17,7 @@ if(NOT TARGET gRPC::grpc)  # a parent project may have it
     target_link_libraries(gRPC::grpc INTERFACE ${GRPC_LIBRARY} ${GPR_LIBRARY})
 endif()
 pkg_check_modules(XXHASH REQUIRED IMPORTED_TARGET libxxhash)  # libxxhash-dev
+find_library(UNISTRING_LIBRARY unistring REQUIRED)            # libunistring-dev
 find_program(PROTOC protoc REQUIRED)                          # protobuf-compiler
 find_program(PROTOC_GEN_NANOPB protoc-gen-nanopb REQUIRED)
 # Debian's, for which python3-protobuf is installed, whatever else is first on PATH.
@@ -28,7 +29,9 @@ if(SHARDKV_PROGRAMS)
     # zlib1g-dev, liblzma-dev, libzstd-dev, liblz4-dev
     pkg_check_modules(COMPRESSION REQUIRED IMPORTED_TARGET zlib liblzma libzstd liblz4)
     find_package(BZip2 REQUIRED)                                  # libbz2-dev
-    find_library(UNISTRING_LIBRARY unistring REQUIRED)            # libunistring-dev
+    pkg_check_modules(LIBARCHIVE REQUIRED IMPORTED_TARGET libarchive)  # libarchive-dev
+    pkg_check_modules(EXPAT REQUIRED IMPORTED_TARGET expat)       # libexpat1-dev
+    pkg_check_modules(SECCOMP REQUIRED IMPORTED_TARGET libseccomp)  # libseccomp-dev
     pkg_check_modules(ZLIB REQUIRED IMPORTED_TARGET zlib)         # zlib1g-dev
     pkg_check_modules(CURL REQUIRED IMPORTED_TARGET libcurl)      # libcurl4-openssl-dev
     skv_check_version(libcurl "${CURL_VERSION}" "${CURL_LIBDIR}")

@@ -24,6 +24,7 @@ set -euo pipefail
 build=(binutils libc6-dev ninja-build pkg-config libgrpc-dev librocksdb-dev nanopb libnanopb-dev
     protobuf-compiler python3 python3-protobuf libjansson-dev libmicrohttpd-dev libxxhash-dev libzxcvbn-dev
     libcurl4-openssl-dev libssl-dev zlib1g-dev libbz2-dev liblzma-dev libzstd-dev liblz4-dev libunistring-dev patchelf
+    libarchive-dev libexpat1-dev libseccomp-dev
     libevent-dev liblua5.1-0-dev lua-cjson-dev lua-bitop-dev libhiredis-dev liblzf-dev libnghttp2-dev libhttp-parser-dev)
 unit=(libcmocka-dev openssl)
 docs=(mkdocs mkdocs-material)

@@ -6,6 +6,7 @@
 #include "base/flags/secrets.h"
 #include "base/host.h"
 #include "base/log.h"
+#include "base/text/utf8.h"
 
 #include <arpa/inet.h>
 #include <jansson.h>
@@ -156,9 +157,7 @@ static int parse_join(struct agent_settings *s, const char *list, char *why)
 
 static bool is_zone(const char *zone)
 {
-    json_t *utf8 = json_string(zone);
-    bool valid = utf8 != NULL && strlen(zone) < TOPOLOGY_ZONE_BYTES_MAX;
-    json_decref(utf8);
+    bool valid = utf8_is_valid(bytes_of_string(zone)) && strlen(zone) < TOPOLOGY_ZONE_BYTES_MAX;
     for (; *zone != '\0'; zone++) {
         valid = valid && (unsigned char)*zone >= ' ' && *zone != 0x7f;
     }

@@ -2,7 +2,6 @@
 #include "backup/formats/encoding.h"
 
 #include "base/codec.h"
-#include <jansson.h>
 #include <string.h>
 
 static const char base64_digits[] =
@@ -125,23 +124,4 @@ void encoding_encode(enum encoding encoding, struct bytes bytes, struct buf *out
         base64_encode(bytes, out);
         break;
     }
-}
-
-bool encoding_is_utf8(struct bytes text)
-{
-    uint64_t bits = 0;
-    size_t at = 0;
-    for (uint64_t word; text.size - at >= sizeof(word); at += sizeof(word)) {
-        memcpy(&word, text.data + at, sizeof(word));
-        bits |= word;
-    }
-    for (; at < text.size; at++) {
-        bits |= text.data[at];
-    }
-    if ((bits & UINT64_C(0x8080808080808080)) == 0) {
-        return true; /* ASCII needs no allocation */
-    }
-    json_t *string = json_stringn((const char *)text.data, text.size);
-    json_decref(string);
-    return string != NULL;
 }

@@ -12,6 +12,4 @@ enum encoding { ENCODING_PLAIN, ENCODING_HEX, ENCODING_BASE64 };
 int encoding_decode(enum encoding encoding, struct bytes text, struct buf *out) MUST_USE;
 void encoding_encode(enum encoding encoding, struct bytes bytes, struct buf *out);
 
-bool encoding_is_utf8(struct bytes text);
-
 #endif

@@ -2,8 +2,8 @@
 #include "backup/formats/jsonl_simple.h"
 
 #include "backup/formats/encoding.h"
-#include "backup/formats/import/source.h"
 #include "base/codec.h"
+#include "base/text/utf8.h"
 #include "proto/limits.h"
 
 #include <ctype.h>
@@ -52,7 +52,7 @@ static bool take_escape(struct reader *text, struct buf *out)
         }
         digits[i] = (char)digit;
     }
-    source_put_character(out, (uint32_t)strtoul(digits, NULL, 16));
+    utf8_append(out, (uint32_t)strtoul(digits, NULL, 16));
     return true;
 }
 
@@ -70,7 +70,7 @@ static bool take_string(struct reader *text, struct buf *out)
         buf_append(out, text->at, (size_t)(at - text->at));
         text->at = at;
         if (take_literal(text, "\"")) {
-            return encoding_is_utf8(buf_view(out));
+            return utf8_is_valid(buf_view(out));
         }
     } while (take_literal(text, "\\") && take_escape(text, out));
     return false;

@@ -2,29 +2,10 @@
 #include "base/terminal/escape.h"
 
 #include "base/assert.h"
+#include "base/text/utf8.h"
 
 #include <stdio.h>
 #include <string.h>
-
-/* Returns 0 if no valid character starts here. mbrtowc() would depend on the locale. */
-static size_t decode_utf8(struct bytes text, uint32_t *code)
-{
-    static const uint32_t smallest[UTF8_BYTES_MAX + 1] = {0, 0, 0x80, 0x800, 0x10000};
-    uint8_t first = text.data[0];
-    size_t size = first < 0x80 ? 1 : first < 0xc0 ? 0 : first < 0xe0 ? 2 : first < 0xf0 ? 3 : 4;
-    if (size == 0 || size > text.size || first > 0xf4) {
-        return 0;
-    }
-    *code = size == 1 ? first : first & (0x7fu >> size);
-    for (size_t i = 1; i < size; i++) {
-        if ((text.data[i] & 0xc0) != 0x80) {
-            return 0;
-        }
-        *code = *code << 6 | (text.data[i] & 0x3fu);
-    }
-    bool is_surrogate = *code >= 0xd800 && *code <= 0xdfff;
-    return *code < smallest[size] || *code > 0x10ffff || is_surrogate ? 0 : size;
-}
 
 /* The joiners U+200C and U+200D are absent, because Persian text and emoji need them. */
 static bool is_unicode_control(uint32_t code)
@@ -38,7 +19,7 @@ struct escaped escape_character(struct bytes text)
 {
     ASSERT_CMP(text.size, >, 0);
     uint32_t code = 0;
-    struct escaped out = {.input_size = decode_utf8(text, &code), .is_changed = true};
+    struct escaped out = {.input_size = utf8_decode(text, &code), .is_changed = true};
     if (out.input_size == 0 || code < 0x20 || code == 0x7f) {
         out.input_size = 1;
         (void)snprintf(out.text, sizeof(out.text), "\\x%02x", text.data[0]);

@@ -8,8 +8,6 @@
 
 #include "base/bytes.h"
 
-enum { UTF8_BYTES_MAX = 4 };
-
 struct escaped {
     size_t input_size; /* at least 1 */
     bool is_changed;

@@ -3,6 +3,7 @@
 
 #include "base/assert.h"
 #include "base/terminal/escape.h"
+#include "base/text/utf8.h"
 
 #include <errno.h>
 #include <stdio.h>

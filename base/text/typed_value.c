@@ -1,8 +1,9 @@
 /* See typed_value.h. */
 #include "base/text/typed_value.h"
 
+#include "base/text/utf8.h"
+
 #include <ctype.h>
-#include <iconv.h>
 #include <stdbool.h>
 #include <stdint.h>
 #include <string.h>
@@ -48,26 +49,6 @@ const char *typed_value_check_quotes(const char *value)
     return is_quoted ? "the quotes would be part of the value; remove them" : NULL;
 }
 
-static bool is_utf8(const char *value)
-{
-    iconv_t converter = iconv_open("UTF-8", "UTF-8");
-    char *from = (char *)value;
-    size_t size = strlen(value);
-    size_t size_before = SIZE_MAX;
-    if ((intptr_t)converter == -1) {
-        return true;
-    }
-    while (size > 0 && size < size_before) {
-        char scratch[64];
-        char *to = scratch;
-        size_t free_bytes = sizeof(scratch);
-        size_before = size;
-        (void)iconv(converter, &from, &size, &to, &free_bytes);
-    }
-    (void)iconv_close(converter);
-    return size == 0;
-}
-
 const char *typed_value_check_characters(const char *value)
 {
     static const char *const invisible[] = {"\u00a0", "\u200b", "\u202f", "\ufeff"};
@@ -87,7 +68,8 @@ const char *typed_value_check_characters(const char *value)
             return "the value has typographic quotes or backticks; remove them";
         }
     }
-    return is_utf8(value) ? NULL : "the value is not valid UTF-8; save it as UTF-8";
+    bool is_valid = utf8_is_valid(bytes_of_string(value));
+    return is_valid ? NULL : "the value is not valid UTF-8; save it as UTF-8";
 }
 
 const char *typed_value_check_path(const char *path)

@@ -12,7 +12,7 @@ foreach(room client base/rpc proto base)
     list(APPEND library_objects $<TARGET_OBJECTS:${target}>)
 endforeach()
 set(library_needs nanopb::protobuf-nanopb-static gRPC::grpc
-    PkgConfig::XXHASH Threads::Threads)
+    PkgConfig::XXHASH ${UNISTRING_LIBRARY} Threads::Threads)
 # The archive must be linked with the gRPC that it was compiled for, also if that is not the system's.
 set(ARCHIVE_GRPC -lgrpc -lgpr)
 if(NOT GRPC_LIBRARY_DIR IN_LIST CMAKE_C_IMPLICIT_LINK_DIRECTORIES)
@@ -58,7 +58,7 @@ add_custom_command(
 add_custom_target(libshardkv-static ALL DEPENDS ${archive})
 add_library(shardkv::static STATIC IMPORTED GLOBAL)
 set_target_properties(shardkv::static PROPERTIES IMPORTED_LOCATION ${archive}
-    INTERFACE_INCLUDE_DIRECTORIES ${library_include} INTERFACE_LINK_LIBRARIES "${ARCHIVE_GRPC};xxhash;pthread")
+    INTERFACE_INCLUDE_DIRECTORIES ${library_include} INTERFACE_LINK_LIBRARIES "${ARCHIVE_GRPC};xxhash;unistring;pthread")
 add_dependencies(shardkv::static libshardkv-static)
 install(FILES ${archive} DESTINATION ${CMAKE_INSTALL_LIBDIR} COMPONENT library)
 

@@ -4,6 +4,7 @@
 #include "backup/formats/import/rows_internal.h"
 
 #include "base/mutant.h"
+#include "base/text/utf8.h"
 
 enum { TAIL_BYTES_MAX = 256 };
 
@@ -45,7 +46,7 @@ enum rows_step rows__parse_json(struct rows *rows, struct jsonl_row *row, char *
 {
     struct bytes text = buf_view(&rows->text);
     if (jsonl_parse_as(dialect_of(rows), text, row, why, why_size) != 0) {
-        if (!encoding_is_utf8(text)) {
+        if (!utf8_is_valid(text)) {
             (void)snprintf(why, why_size, "%s", ROWS__LEGACY_TEXT);
         }
         return ROWS_BAD;

@@ -4,6 +4,7 @@
 #include "backup/formats/import/rows_internal.h"
 
 #include "base/codec.h"
+#include "base/text/utf8.h"
 #include <ctype.h>
 
 #define CHOOSE_FORMAT "; choose the rules with --format=env or --format=properties"
@@ -176,7 +177,7 @@ enum rows_step rows__parse_pair(struct rows *rows, struct jsonl_row *row, char *
         wrong = wrong != NULL ? wrong : expansion;
         wrong = wrong != NULL ? wrong : check_key(rows, buf_view(&row->key));
     }
-    wrong = encoding_is_utf8(buf_view(&rows->text)) ? wrong : ROWS__LEGACY_TEXT;
+    wrong = utf8_is_valid(buf_view(&rows->text)) ? wrong : ROWS__LEGACY_TEXT;
     if (wrong != NULL) {
         (void)snprintf(why, why_size, "%s", wrong);
         return broken ? ROWS_BROKEN : ROWS_BAD;

@@ -3,6 +3,7 @@
 
 #include "backup/formats/encoding.h"
 #include "base/codec.h"
+#include "base/text/utf8.h"
 
 static bool is_blank(int c)
 {
@@ -78,7 +79,7 @@ static bool take_unicode_escape(struct bytes text, size_t *at, struct buf *out)
         }
         c = 0x10000 + ((c & 0x3ff) << 10 | (low & 0x3ff));
     }
-    source_put_character(out, c);
+    utf8_append(out, c);
     return true;
 }
 
@@ -96,7 +97,7 @@ static bool unescape(struct bytes text, bool is_latin1, struct buf *out)
         uint8_t c = escaped ? rows__control_character(text.data[at + 1], "fnrt") : text.data[at];
         at += escaped ? 2 : 1;
         if (is_latin1) {
-            source_put_character(out, c);
+            utf8_append(out, c);
         } else {
             put_u8(out, c);
         }
@@ -124,7 +125,7 @@ static const char *parse_property(struct rows *rows, struct jsonl_row *row)
     if (memchr(text.data, '\\', text.size) != NULL) {
         rows__note(rows, "backslashes are decoded as Java escapes; write a literal one as \\\\");
     }
-    bool is_latin1 = !encoding_is_utf8(text);
+    bool is_latin1 = !utf8_is_valid(text);
     if (is_latin1 && rows->source.coding != SOURCE_UTF8) {
         return "the line is not valid Unicode; the file may be corrupt or truncated";
     }

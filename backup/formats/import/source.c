@@ -2,8 +2,10 @@
  * between its first letters, since every format here begins with a letter of ASCII. */
 #include "backup/formats/import/source.h"
 
-#include "base/codec.h"
+#include "base/min_max.h"
+#include "base/text/utf8.h"
 #include <errno.h>
+#include <iconv.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/stat.h>
@@ -130,40 +132,20 @@ static void drop_front(struct buf *buf, size_t size)
     buf->size -= size;
 }
 
-/* A lone surrogate is written as if it were a character: UTF-8 has no such bytes. */
-void source_put_character(struct buf *out, uint32_t c)
-{
-    if (c < 0x80) {
-        put_u8(out, (uint8_t)c);
-    } else if (c < 0x800) {
-        put_u8(out, (uint8_t)(0xc0 | c >> 6));
-        put_u8(out, (uint8_t)(0x80 | (c & 0x3f)));
-    } else if (c < 0x10000) {
-        put_u8(out, (uint8_t)(0xe0 | c >> 12));
-        put_u8(out, (uint8_t)(0x80 | (c >> 6 & 0x3f)));
-        put_u8(out, (uint8_t)(0x80 | (c & 0x3f)));
-    } else {
-        put_u8(out, (uint8_t)(0xf0 | c >> 18));
-        put_u8(out, (uint8_t)(0x80 | (c >> 12 & 0x3f)));
-        put_u8(out, (uint8_t)(0x80 | (c >> 6 & 0x3f)));
-        put_u8(out, (uint8_t)(0x80 | (c & 0x3f)));
-    }
-}
-
 static size_t unit_bytes(const struct source *source)
 {
     return source->coding == SOURCE_UTF32_LE || source->coding == SOURCE_UTF32_BE ? 4 : 2;
 }
 
-static uint32_t unit_at(const struct source *source, size_t at)
+static uint32_t first_unit(const struct source *source)
 {
     bool little_endian = source->coding == SOURCE_UTF16_LE || source->coding == SOURCE_UTF32_LE;
     size_t size = unit_bytes(source);
     uint32_t unit = 0;
     for (size_t i = 0; i < size; i++) {
-        unit = unit << 8 | source->raw.data[at + (little_endian ? size - 1 - i : i)];
+        unit = unit << 8 | source->raw.data[little_endian ? size - 1 - i : i];
     }
-    return unit <= 0x10ffff ? unit : 0xdc00; /* a lone surrogate is invalid too */
+    return unit;
 }
 
 static void choose_coding(struct source *source)
@@ -178,7 +160,7 @@ static void choose_coding(struct source *source)
     bool is_container = decompress_describe_container(buf_view(raw)) != NULL;
     for (size_t i = 0; i < sizeof(wide) / sizeof(wide[0]) && !is_container; i++) {
         source->coding = wide[i];
-        uint32_t first = raw->size >= unit_bytes(source) ? unit_at(source, 0) : 0;
+        uint32_t first = raw->size >= unit_bytes(source) ? first_unit(source) : 0;
         if (first == 0xfeff) {
             drop_front(raw, unit_bytes(source));
             return;
@@ -193,29 +175,37 @@ static void choose_coding(struct source *source)
     }
 }
 
-/* Whole characters only: half of one waits for the next piece, or is damage at the end. */
+/* Part of a character waits for the next piece, and is invalid at the end of the input. */
 static void decode_units(struct source *source)
 {
-    size_t at = 0;
-    while (source->raw.size - at >= unit_bytes(source)) {
-        uint32_t unit = unit_at(source, at);
-        bool first_half = unit_bytes(source) == 2 && (unit & 0xfc00) == 0xd800;
-        if (first_half && source->raw.size - at < 4 && !source->ended) {
-            break;
-        }
-        uint32_t second = first_half && source->raw.size - at >= 4 ? unit_at(source, at + 2) : 0;
-        at += unit_bytes(source);
-        if (first_half && (second & 0xfc00) == 0xdc00) {
-            unit = 0x10000 + ((unit & 0x3ff) << 10 | (second & 0x3ff));
-            at += 2;
-        }
-        source_put_character(&source->text, unit);
+    static const char *const names[] = {[SOURCE_UTF16_LE] = "UTF-16LE",
+                                        [SOURCE_UTF16_BE] = "UTF-16BE",
+                                        [SOURCE_UTF32_LE] = "UTF-32LE",
+                                        [SOURCE_UTF32_BE] = "UTF-32BE"};
+    iconv_t converter = iconv_open("UTF-8", names[source->coding]);
+    if ((intptr_t)converter == -1) {
+        source->error = errno;
+        source->ended = true;
+        (void)snprintf(source->error_text, sizeof(source->error_text),
+                       "this system cannot convert %s; save it as UTF-8", names[source->coding]);
+        return;
     }
-    drop_front(&source->raw, at);
-    if (source->ended && source->raw.size > 0) {
-        put_u8(&source->text, 0xff);
-        buf_clear(&source->raw);
+    char *from = (char *)source->raw.data;
+    size_t size = source->raw.size;
+    size_t capacity = 2 * size; /* two bytes become at most three */
+    size_t free_bytes = capacity;
+    char *to = (char *)buf_reserve(&source->text, capacity + 1);
+    while (size > 0 && iconv(converter, &from, &size, &to, &free_bytes) == (size_t)-1 &&
+           (errno == EILSEQ || source->ended)) {
+        size_t skipped = min_of(size, unit_bytes(source));
+        from += skipped;
+        size -= skipped;
+        *to++ = (char)UTF8_INVALID_BYTE;
+        free_bytes--;
     }
+    (void)iconv_close(converter);
+    source->text.size += capacity - free_bytes;
+    drop_front(&source->raw, source->raw.size - size);
 }
 
 bool source_read_on(struct source *source)

@@ -46,9 +46,6 @@ void source_deinit(struct source *source);
  * before reading. */
 void source_verify(struct source *source);
 
-/* Appends a code point as UTF-8. */
-void source_put_character(struct buf *out, uint32_t c);
-
 /* What is decoded and not taken yet; valid until the next call. */
 struct bytes source_ahead(const struct source *source);
 /* Reads once more behind it. False: there is nothing more. */

@@ -4,6 +4,7 @@
 #include "backup/formats/import/rows_internal.h"
 
 #include "backup/formats/encoding.h"
+#include "base/text/utf8.h"
 #include <ctype.h>
 
 /* ---- records ---- */
@@ -371,7 +372,7 @@ static enum rows_step take_columns(struct rows *rows, const struct rows__record 
     }
     struct bytes key = record->fields[columns->key];
     struct bytes value = record->fields[columns->value];
-    const char *wrong = !encoding_is_utf8(buf_view(&rows->text)) ? ROWS__LEGACY_TEXT
+    const char *wrong = !utf8_is_valid(buf_view(&rows->text)) ? ROWS__LEGACY_TEXT
                         : key.size == 0                          ? "the key is empty"
                                                                  : NULL;
     if (!rows->literal && is_named(key, "key") && is_named(value, "value")) {

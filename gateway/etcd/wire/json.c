@@ -5,6 +5,7 @@
 #include "base/codec.h"
 #include "base/flags/flags.h"
 #include "base/min_max.h"
+#include "base/text/utf8.h"
 #include "gateway/etcd/wire/schema.h"
 
 #include <inttypes.h>
@@ -219,7 +220,7 @@ static void write_text(struct buf *out, const char *text)
 
 static void write_string(struct buf *out, struct bytes text)
 {
-    bool is_utf8 = encoding_is_utf8(text);
+    bool is_utf8 = utf8_is_valid(text);
     put_u8(out, '"');
     for (size_t i = 0; i < text.size; i++) {
         uint8_t c = text.data[i];
