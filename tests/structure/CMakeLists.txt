@@ -13,6 +13,9 @@ skv_test(structure.sanitizer_reports integration NO_SANITIZER COMMAND ${here}/te
 skv_test(structure.help default NO_SANITIZER COMMAND ${PYTHON3} ${here}/check_help.py ${bin})
 skv_test(structure.cli_reference default NO_SANITIZER COMMAND ${PYTHON3} ${PROJECT_SOURCE_DIR}/docs/generate_cli.py ${bin} --check)
 skv_test(structure.lint full COMMAND ${PYTHON3} ${here}/test_lint.py)
+get_property(unit_objects GLOBAL PROPERTY SKV_UNIT_PROGRAMS)
+list(TRANSFORM unit_objects REPLACE ".+" "$<TARGET_OBJECTS:\\0>")
+skv_test(structure.unit_programs long NO_SANITIZER COMMAND ${here}/check_unit_programs.sh ${unit_objects})
 # A pattern that matches no case must fail, or a renamed case would silently stop running.
 skv_test(structure.unit_select default ENV "SHARDKV_TESTS=test_session_idle_* no_such_test" PROPERTIES WILL_FAIL ON
     COMMAND test_session)

@@ -1,4 +1,5 @@
-# The directories mirror the sources. Each test_*.c is a cmocka program and a test of the default tier, unless a list below names it.
+# The directories mirror the sources. Each test_*.c has a main() and is a test of the default tier, unless a list below names it.
+# The files of a directory share one program, but each test runs in its own process.
 
 # In the integration tier, because they depend on real time or on the scheduler, or wait long for the disk.
 set(integration test_node test_node_members test_node_resumed test_scenarios_store test_client_scan test_ctl_health
@@ -44,7 +45,10 @@ set(long test_lin_random test_lin_generated test_wal_crash test_wal_damage test_
     test_router_random test_replica_random)
 # Searches that take too long for CI, which runs a sample.
 set(full test_store_damage test_rpc_accounts)
-# A program runs under the thread sanitizer if it creates threads, itself or through a fixture.
+# These files replace functions or register metrics for the whole program, so each has its own. So has a file that defines __wrap_.
+set(alone test_rpc_grpc test_rpc_room test_server_notify test_store test_store_damage test_store_disk_errors test_store_space
+    test_controller_plan test_metrics)
+# A file runs under the thread sanitizer if it creates threads, itself or through a fixture.
 set(creates_threads "pthread_create|thread_start|rpc_create|worker_create|node_create|exporter_open|row_readers|warms_cache"
     "write_buffer_open|server_unlink_gently"
     "/(world|fake_cluster|node_fixture|kv_service_fixture|service_host)[.]h")
@@ -55,38 +59,56 @@ foreach(name test_ctl test_ctl_backup test_ctl_health)
 endforeach()
 set(test_messages_interop_arguments ${PROTOC} ${PROJECT_SOURCE_DIR}/proto)
 
-# unit_tests(DIRECTORY <libraries>...)
+function(register_unit_test name threaded)
+    set(tier default)
+    if(name IN_LIST integration)
+        set(tier integration)
+    elseif(name IN_LIST long)
+        set(tier long)
+    elseif(name IN_LIST full)
+        set(tier full)
+    endif()
+    set(options COMMAND ${name} ${${name}_arguments})
+    if(threaded)
+        list(PREPEND options THREADED)
+    endif()
+    if(name STREQUAL "test_server_memory")
+        # It measures the allocator, which the sanitizers replace.
+        skv_test(${name} integration COMMAND ${SHARDKV_RELEASE_DIR}/tests/${name})
+    elseif(${name}_integration)
+        list(JOIN ${name}_integration " " only)
+        list(JOIN ${name}_integration " !" without)
+        skv_test(${name} ${tier} ENV "SHARDKV_TESTS=!${without}" ${options})
+        skv_test(${name}.integration integration ENV "SHARDKV_TESTS=${only}" ${options})
+    else()
+        skv_test(${name} ${tier} ${options})
+    endif()
+endfunction()
+
+# unit_tests(DIRECTORY <libraries>...): the program unit-DIRECTORY, with '-' for '/', and a test for each file.
 function(unit_tests directory)
     file(GLOB sources CONFIGURE_DEPENDS ${directory}/test_*.c)
+    set_property(DIRECTORY APPEND PROPERTY declared ${sources})
+    set(shared "")
+    set(unthreaded "")
     foreach(source ${sources})
         get_filename_component(name ${source} NAME_WE)
-        set_property(DIRECTORY APPEND PROPERTY declared ${source})
-        skv_test_program(${name} SOURCES ${source} USES ${ARGN} test-unit)
-        set(tier default)
-        set(options "")
-        if(name IN_LIST integration)
-            set(tier integration)
-        elseif(name IN_LIST long)
-            set(tier long)
-        elseif(name IN_LIST full)
-            set(tier full)
-        endif()
-        file(STRINGS ${source} threaded REGEX "${creates_threads}" LIMIT_COUNT 1)
-        if(threaded)
-            list(APPEND options THREADED)
-        endif()
-        list(APPEND options COMMAND ${name} ${${name}_arguments})
-        if(name STREQUAL "test_server_memory")
-            # It measures the allocator, which the sanitizers replace.
-            skv_test(${name} integration COMMAND ${SHARDKV_RELEASE_DIR}/tests/${name})
-        elseif(${name}_integration)
-            list(JOIN ${name}_integration " " only)
-            list(JOIN ${name}_integration " !" without)
-            skv_test(${name} ${tier} ENV "SHARDKV_TESTS=!${without}" ${options})
-            skv_test(${name}.integration integration ENV "SHARDKV_TESTS=${only}" ${options})
+        file(STRINGS ${source} wraps REGEX "__wrap_" LIMIT_COUNT 1)
+        file(STRINGS ${source} ${name}_threads REGEX "${creates_threads}" LIMIT_COUNT 1)
+        if(wraps OR name IN_LIST alone)
+            skv_test_program(${name} SOURCES ${source} USES ${ARGN} test-unit)
+        elseif(SHARDKV_SANITIZE STREQUAL "thread" AND NOT ${name}_threads)
+            list(APPEND unthreaded ${source})  # so that threaded_tests does not compile it
         else()
-            skv_test(${name} ${tier} ${options})
+            list(APPEND shared ${source})
         endif()
+    endforeach()
+    string(REPLACE "/" "-" program unit/${directory})
+    skv_unit_program(${program} SOURCES ${shared} USES ${ARGN} test-unit)
+    skv_unit_program(${program}-unthreaded SOURCES ${unthreaded} USES ${ARGN} test-unit)
+    foreach(source ${sources})
+        get_filename_component(name ${source} NAME_WE)
+        register_unit_test(${name} "${${name}_threads}")
     endforeach()
 endfunction()
 
@@ -123,7 +145,7 @@ unit_tests(backup/formats backup-formats)
 unit_tests(backup backup PkgConfig::JANSSON PkgConfig::CURL PkgConfig::CRYPTO)
 unit_tests(shardctl shardctl test-ctl-run test-fake-cluster)
 unit_tests(shardctrler shardctrler test-fake-vfs)
-unit_tests(shardkv/store test-kv-harness test-store-faults RocksDB::rocksdb-shared)
+unit_tests(shardkv/store test-kv-harness RocksDB::rocksdb-shared)
 unit_tests(shardkv/machine test-groups-fixture shardctrler)
 unit_tests(shardkv/machine/count test-groups-fixture shardctrler)
 unit_tests(shardkv/machine/ranges test-kv-harness)
@@ -154,14 +176,17 @@ target_link_options(test_grants PRIVATE -Wl,--wrap=clock_system,--wrap=rpc_strea
     -Wl,--wrap=rpc_stream_caller,--wrap=auth_account)
 target_link_options(test_health PRIVATE -Wl,--wrap=node_status)
 target_link_options(test_kv_service_fill PRIVATE -Wl,--wrap=node_members_level)
-target_compile_definitions(test_redis_rdb PRIVATE RDB_FIXTURES="${PROJECT_SOURCE_DIR}/tests/fuzz/corpus/rdb")
 target_link_options(test_redis_credentials PRIVATE
     -Wl,--wrap=gateway_options,--wrap=client_check_login,--wrap=gateway_open_client,--wrap=skv_get,--wrap=skv_close)
 target_link_options(test_redis_login PRIVATE
     -Wl,--wrap=gateway_options,--wrap=loop_monotonic_ms,--wrap=fiber_offload,--wrap=fiber_start,--wrap=cluster_time_is_synchronized
     -Wl,--wrap=store_create,--wrap=store_ref,--wrap=store_unref,--wrap=store_client,--wrap=sweeper_add_store,--wrap=sweeper_remove_store)
 target_link_options(test_agent_state PRIVATE -Wl,--wrap=vfs_system)
+target_link_libraries(test_store_disk_errors PRIVATE test-store-faults)
 target_link_libraries(test_controller_plan PRIVATE test-service-host)
+
+set_property(SOURCE gateway/redis/test_redis_rdb.c APPEND PROPERTY
+    COMPILE_DEFINITIONS RDB_FIXTURES="${PROJECT_SOURCE_DIR}/tests/fuzz/corpus/rdb")
 add_dependencies(test-ctl-run shardctl-bin)
 
 skv_test(test_store_damage.sample integration ENV "SHARDKV_TESTS=!*_any_bit_* !*_list_of_tables_*" COMMAND test_store_damage)
