@@ -1,3 +1,3 @@
 skv_room(NAME backup
     USES base proto base/rpc client
-    LIBRARIES PkgConfig::JANSSON PkgConfig::CURL PkgConfig::CRYPTO)
+    LIBRARIES PkgConfig::JANSSON PkgConfig::CURL PkgConfig::EXPAT PkgConfig::CRYPTO)

@@ -82,24 +82,20 @@ static bool claim(struct place *place)
 
 /* ---- names ---- */
 
-/* Names in one answer: those of `element`'s `child`, without the prefix. */
-static void take_names(struct bytes text, const char *element, const char *child,
-                       size_t prefix_size, struct place_names *out)
+struct listing {
+    size_t prefix_size;
+    struct place_names *names; /* without the prefix */
+};
+
+static void take_name(void *context, const char *text)
 {
-    size_t at = 0;
-    struct bytes found;
-    while (s3_xml_next(text, element, &at, &found)) {
-        size_t inner = 0;
-        struct bytes name;
-        if (!s3_xml_next(found, child, &inner, &name)) {
-            continue;
-        }
-        char *key = s3_xml_decode(name, true);
-        if (strlen(key) > prefix_size) { /* else a folder's own object, as some programs make */
-            place_names_add(out, key + prefix_size, false); /* of a folder it ends in '/' already */
-        }
-        free(key);
+    const struct listing *listing = context;
+    char *key = s3_xml_decode_key(text);
+    /* Some programs create an object for the directory itself. A subdirectory ends in '/' already. */
+    if (strlen(key) > listing->prefix_size) {
+        place_names_add(listing->names, key + listing->prefix_size, false);
     }
+    free(key);
 }
 
 static void build_query(struct buf *out, const char *prefix, const char *token)
@@ -121,14 +117,13 @@ static bool find_next_page(struct place *place, struct bytes page, struct place_
                            const char **next)
 {
     enum { PAGES_MAX = 20000 }; /* of 1,000 names: six years of journal files */
-    static const char end[] = "</ListBucketResult>";
     char *truncated = s3_xml_text(page, "IsTruncated");
     char *token = s3_xml_text(page, "NextContinuationToken");
     bool has_token = token != NULL && token[0] != '\0';
     bool more = truncated != NULL ? strcasecmp(truncated, "false") != 0 : has_token;
     const char *problem = NULL;
     *next = NULL;
-    if (page.size == 0 || memmem(page.data, page.size, end, strlen(end)) == NULL) {
+    if (!s3_xml_has(page, "ListBucketResult")) {
         problem = "the response is not a complete ListBucketResult";
     } else if (more && !has_token) {
         problem = "the server truncated it without a continuation token";
@@ -162,8 +157,9 @@ static bool list(struct place *place, const char *folder, struct place_names *ou
                                .method = "GET", .key = "", .query = (const char *)query.data});
         if (good) {
             struct bytes text = buf_view(&bucket->reply.body);
-            take_names(text, "Contents", "Key", strlen(prefix), out);
-            take_names(text, "CommonPrefixes", "Prefix", strlen(prefix), out);
+            struct listing listing = {.prefix_size = strlen(prefix), .names = out};
+            s3_xml_each(text, "Contents/Key", take_name, &listing);
+            s3_xml_each(text, "CommonPrefixes/Prefix", take_name, &listing);
             good = find_next_page(place, text, &tokens, &token);
         }
     } while (good && token != NULL);

@@ -141,12 +141,10 @@ static bool is_transient(const struct s3_reply *reply)
 static enum s3_result classify(const struct s3_http_request *request, struct s3_reply *reply)
 {
     struct bytes body = buf_view(&reply->body);
-    struct bytes error;
-    size_t at = 0;
     bool success = reply->status / 100 == 2;
-    /* A write can fail after the server has sent status 200. */
-    if (success &&
-        (strcmp(request->method, "GET") == 0 || !s3_xml_next(body, "Error", &at, &error))) {
+    /* A write can fail after the server has sent status 200. Its message may be invalid XML. */
+    if (success && (strcmp(request->method, "GET") == 0 ||
+                    !(s3_xml_has(body, "Error") || s3_xml_has(body, "Error/Code")))) {
         return S3_DONE;
     }
     char *code = s3_xml_text(body, "Code");

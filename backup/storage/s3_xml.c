@@ -1,111 +1,124 @@
 /* See s3_xml.h. */
 #include "backup/storage/s3_xml.h"
 
+#include "base/assert.h"
+#include "base/min_max.h"
+
 #include <ctype.h>
-#include <stdio.h>
+#include <curl/curl.h>
+#include <expat.h>
+#include <limits.h>
 #include <stdlib.h>
 #include <string.h>
 
-static const uint8_t *find(struct bytes text, size_t at, const char *what)
+struct search {
+    XML_Parser parser;
+    struct bytes wanted;
+    struct buf path; /* of the open elements, each after a slash */
+    struct buf text; /* since the last tag */
+    s3_xml_text_fn on_text;
+    void *context;
+};
+
+static void on_start(void *context, const char *name, const char **)
 {
-    return at < text.size ? memmem(text.data + at, text.size - at, what, strlen(what)) : NULL;
+    struct search *search = context;
+    buf_printf(&search->path, "/%s", name);
+    buf_clear(&search->text);
 }
 
-bool s3_xml_next(struct bytes text, const char *name, size_t *at, struct bytes *out)
+static void on_characters(void *context, const char *data, int size)
 {
-    char open[64];
-    char close[64];
-    (void)snprintf(open, sizeof(open), "<%s>", name);
-    (void)snprintf(close, sizeof(close), "</%s>", name);
-    const uint8_t *begin = find(text, *at, open);
-    if (begin == NULL) {
-        return false;
-    }
-    size_t start = (size_t)(begin - text.data) + strlen(open);
-    const uint8_t *end = find(text, start, close);
-    if (end == NULL) {
-        return false;
-    }
-    *out = bytes_of(text.data + start, (size_t)(end - text.data) - start);
-    *at = (size_t)(end - text.data) + strlen(close);
-    return true;
+    struct search *search = context;
+    buf_append(&search->text, data, (size_t)size);
 }
 
-static const struct {
-    const char *entity;
-    char character;
-} entities[] = {{"&amp;", '&'}, {"&lt;", '<'}, {"&gt;", '>'}, {"&quot;", '"'}, {"&apos;", '\''}};
-
-/* The character that the entity at the beginning of `text` stands for, and how long that is. 0: it is none. */
-static size_t take_entity(struct bytes text, char *out)
+static void on_end(void *context, const char *name)
 {
-    for (size_t i = 0; i < sizeof(entities) / sizeof(entities[0]); i++) {
-        if (bytes_has_prefix(text, bytes_of_string(entities[i].entity))) {
-            *out = entities[i].character;
-            return strlen(entities[i].entity);
+    struct search *search = context;
+    struct bytes wanted = search->wanted;
+    ASSERT_CMP(search->path.size, >, strlen(name));
+    if (search->path.size > wanted.size) {
+        const uint8_t *tail = search->path.data + search->path.size - wanted.size;
+        if (tail[-1] == '/' && bytes_equal(bytes_of(tail, wanted.size), wanted)) {
+            buf_append(&search->text, "", 1);
+            search->on_text(search->context, (const char *)search->text.data);
         }
     }
-    char number[8] = "";
-    const uint8_t *end = text.size > 2 ? memchr(text.data, ';', text.size) : NULL;
-    size_t size = end != NULL ? (size_t)(end - text.data) : 0;
-    if (size < 3 || size - 2 >= sizeof(number) || text.data[1] != '#') {
-        return 0;
-    }
-    memcpy(number, text.data + 2, size - 2);
-    char *rest;
-    unsigned long value =
-        number[0] == 'x' ? strtoul(number + 1, &rest, 16) : strtoul(number, &rest, 10);
-    if (*rest != '\0' || value == 0 || value > 127) {
-        return 0;
-    }
-    *out = (char)value;
-    return size + 1;
+    search->path.size -= 1 + strlen(name);
+    buf_clear(&search->text);
 }
 
-static size_t take_percent(struct bytes text, char *out)
+/* Its entities could make a small response fill the memory. */
+static void on_doctype(void *context, const char *, const char *, const char *, int)
 {
-    if (text.size < 3 || !isxdigit(text.data[1]) || !isxdigit(text.data[2])) {
-        return 0;
-    }
-    const char digits[] = {(char)text.data[1], (char)text.data[2], '\0'};
-    *out = (char)strtoul(digits, NULL, 16);
-    return 3;
+    struct search *search = context;
+    (void)XML_StopParser(search->parser, XML_FALSE);
 }
 
-char *s3_xml_decode(struct bytes text, bool percent)
+void s3_xml_each(struct bytes xml, const char *path, s3_xml_text_fn on_text, void *context)
 {
-    char *out = mem_calloc(text.size + 1, 1);
-    size_t count = 0;
-    for (size_t i = 0; i < text.size;) {
-        struct bytes rest = bytes_of(text.data + i, text.size - i);
-        size_t taken = rest.data[0] == '&'              ? take_entity(rest, &out[count])
-                       : rest.data[0] == '%' && percent ? take_percent(rest, &out[count])
-                                                        : 0;
-        if (taken == 0) {
-            out[count] = percent && rest.data[0] == '+' ? ' ' : (char)rest.data[0];
-            taken = 1;
-        }
-        count++;
-        i += taken;
+    /* During a slow request, a server may send spaces even before the XML declaration. */
+    while (xml.size > 0 && isspace(xml.data[0])) {
+        xml = bytes_of(xml.data + 1, xml.size - 1);
     }
-    out[count] = '\0';
-    return out;
+    struct search search = {.parser = XML_ParserCreate(NULL),
+                            .wanted = bytes_of_string(path),
+                            .on_text = on_text,
+                            .context = context};
+    ASSERT(search.parser != NULL);
+    XML_SetUserData(search.parser, &search);
+    XML_SetElementHandler(search.parser, on_start, on_end);
+    XML_SetCharacterDataHandler(search.parser, on_characters);
+    XML_SetStartDoctypeDeclHandler(search.parser, on_doctype);
+    (void)XML_Parse(search.parser, (const char *)xml.data, (int)min_of(xml.size, INT_MAX), XML_TRUE);
+    XML_ParserFree(search.parser);
+    buf_deinit(&search.path);
+    buf_deinit(&search.text);
 }
 
-char *s3_xml_text(struct bytes text, const char *name)
+static void keep_first(void *context, const char *text)
 {
-    size_t at = 0;
-    struct bytes found;
-    return s3_xml_next(text, name, &at, &found) ? s3_xml_decode(found, false) : NULL;
+    char **first = context;
+    *first = *first != NULL ? *first : mem_strdup(text);
+}
+
+char *s3_xml_text(struct bytes xml, const char *path)
+{
+    char *first = NULL;
+    s3_xml_each(xml, path, keep_first, (void *)&first);
+    return first;
+}
+
+bool s3_xml_has(struct bytes xml, const char *path)
+{
+    char *text = s3_xml_text(xml, path);
+    bool is_found = text != NULL;
+    free(text);
+    return is_found;
+}
+
+char *s3_xml_decode_key(const char *text)
+{
+    char *key = mem_strdup(text);
+    for (char *plus = strchr(key, '+'); plus != NULL; plus = strchr(plus, '+')) {
+        *plus = ' ';
+    }
+    char *decoded = curl_easy_unescape(NULL, key, 0, NULL);
+    ASSERT(decoded != NULL);
+    free(key);
+    key = mem_strdup(decoded);
+    curl_free(decoded);
+    return key;
 }
 
 void s3_xml_put(struct buf *out, const char *text)
 {
+    static const char special[] = "&<>\"'";
+    static const char *const entities[] = {"&amp;", "&lt;", "&gt;", "&quot;", "&apos;"};
     for (; *text != '\0'; text++) {
-        const char *entity = NULL;
-        for (size_t i = 0; i < sizeof(entities) / sizeof(entities[0]); i++) {
-            entity = entities[i].character == *text ? entities[i].entity : entity;
-        }
-        buf_append(out, entity != NULL ? entity : text, entity != NULL ? strlen(entity) : 1);
+        const char *found = strchr(special, *text);
+        buf_append_bytes(out, found != NULL ? bytes_of_string(entities[found - special])
+                                            : bytes_of(text, 1));
     }
 }

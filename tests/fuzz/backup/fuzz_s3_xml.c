@@ -1,4 +1,4 @@
-/* Responses of an S3 server. Elements lie inside the input, and escaped text decodes to itself. */
+/* Responses of an S3 server. A text is no larger than its input allows, and escaped text decodes to itself. */
 #include "fuzz/fuzz.h"
 
 #include "backup/storage/s3_xml.h"
@@ -21,27 +21,23 @@ static void check_round_trip(const char *text)
     buf_deinit(&xml);
 }
 
-static void check_elements(struct bytes xml, const char *name)
+static void check_text(void *context, const char *text)
 {
-    struct bytes element;
-    for (size_t at = 0, previous = 0; s3_xml_next(xml, name, &at, &element); previous = at) {
-        ASSERT_CMP(at, <=, xml.size);
-        ASSERT(element.data > xml.data + previous);
-        ASSERT(element.data + element.size < xml.data + at);
-        for (int percent = 0; percent <= 1; percent++) {
-            char *text = s3_xml_decode(element, percent == 1);
-            ASSERT_CMP(strlen(text), <=, element.size);
-            check_round_trip(text);
-            free(text);
-        }
+    const struct bytes *xml = context;
+    ASSERT_CMP(strlen(text), <, 2 * xml->size); /* the input may be in Latin-1 or UTF-16 */
+    char *key = s3_xml_decode_key(text);
+    ASSERT_CMP(strlen(key), <=, strlen(text));
+    free(key);
+    if (strchr(text, '\r') == NULL) { /* XML reads it as a line feed, and no header has one */
+        check_round_trip(text);
     }
 }
 
 void fuzz_one(struct bytes input)
 {
-    static const char *const names[] = {"Contents", "Key", "UploadId", "Message"};
-    for (size_t i = 0; i < sizeof(names) / sizeof(names[0]); i++) {
-        check_elements(input, names[i]);
+    static const char *const paths[] = {"Contents", "Contents/Key", "UploadId", "Message"};
+    for (size_t i = 0; i < sizeof(paths) / sizeof(paths[0]); i++) {
+        s3_xml_each(input, paths[i], check_text, &input);
     }
 }
 

@@ -187,25 +187,43 @@ static void test_access_without_a_named_server_is_none(void **state)
     }
 }
 
+static void append_line(void *context, const char *text)
+{
+    buf_printf(context, "%s\n", text);
+}
+
+static void expect_texts(const char *xml, const char *path, const char *lines)
+{
+    struct buf found = {0};
+    s3_xml_each(bytes_of_string(xml), path, append_line, &found);
+    buf_append(&found, "", 1);
+    assert_string_equal((const char *)found.data, lines);
+    buf_deinit(&found);
+}
+
 static void test_xml_gives_texts_as_they_were_meant(void **state)
 {
     (void)state;
-    struct bytes text =
-        bytes_of_string("<A><Key>a%2Fb+c%zz&amp;&#39;&#x41;&none;</Key></A><Key>2</Key>"
-                        "<Key>cut");
-    struct bytes found;
-    size_t at = 0;
-    assert_true(s3_xml_next(text, "Key", &at, &found));
-    char *plain = s3_xml_decode(found, false);
-    char *decoded = s3_xml_decode(found, true);
-    assert_string_equal(plain, "a%2Fb+c%zz&'A&none;");
-    assert_string_equal(decoded, "a/b c%zz&'A&none;");
+    const char *xml = "\n <?xml version='1.0'?><R xmlns='s3'><A><Key>a%2Fb+c%zz&amp;&#39;&#x41;</Key></A>"
+                      "<!-- <Key>1</Key> --><Key><![CDATA[<2>]]></Key><NoKey>3</NoKey><Key>cut";
+    expect_texts(xml, "Key", "a%2Fb+c%zz&'A\n<2>\n");
+    expect_texts(xml, "R/Key", "<2>\n");
+    char *plain = s3_xml_text(bytes_of_string(xml), "Key");
+    char *decoded = s3_xml_decode_key(plain);
+    assert_string_equal(decoded, "a/b c%zz&'A");
     free(plain);
     free(decoded);
-    assert_true(s3_xml_next(text, "Key", &at, &found));
-    assert_true(bytes_equal(found, bytes_of_string("2")));
-    assert_false(s3_xml_next(text, "Key", &at, &found));
-    assert_null(s3_xml_text(text, "Other"));
+    assert_null(s3_xml_text(bytes_of_string(xml), "Other"));
+    assert_false(s3_xml_has(bytes_of_string(xml), "R"));
+    assert_true(s3_xml_has(bytes_of_string("<R/>"), "R"));
+    assert_false(s3_xml_has(BYTES_EMPTY, "R"));
+}
+
+static void test_xml_ends_at_a_syntax_error_or_a_doctype(void **state)
+{
+    (void)state;
+    expect_texts("<R><Key>1</Key><Key>&none;</Key><Key>3</Key></R>", "Key", "1\n");
+    expect_texts("<!DOCTYPE Key [<!ENTITY e 'x'>]><Key>&e;</Key>", "Key", "");
 }
 
 static void test_names_are_encoded_as_they_are_signed(void **state)
@@ -279,6 +297,7 @@ int main(void)
         SCENE_TEST(test_access_builds_urls_and_the_sts_endpoint),
         cmocka_unit_test(test_signature_matches_the_published_example),
         cmocka_unit_test(test_xml_gives_texts_as_they_were_meant),
+        cmocka_unit_test(test_xml_ends_at_a_syntax_error_or_a_doctype),
         cmocka_unit_test(test_names_are_encoded_as_they_are_signed),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
