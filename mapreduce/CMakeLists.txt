@@ -5,7 +5,7 @@ target_link_libraries(mapreduce PUBLIC PkgConfig::JANSSON)  # job.h has its type
 
 file(GLOB worker_sources CONFIGURE_DEPENDS worker/*.c)
 skv_binary(NAME shardkv-worker SOURCES ${worker_sources}
-    USES mapreduce backup backup/formats client base/rpc proto base LIBRARIES PkgConfig::JANSSON PkgConfig::CRYPTO ${CMAKE_DL_LIBS})
+    USES mapreduce backup backup/formats client base/rpc proto base LIBRARIES PkgConfig::JANSSON PkgConfig::CRYPTO PkgConfig::SECCOMP ${CMAKE_DL_LIBS})
 
 # Applications lie in a folder that shardctl finds from its own, in the build as when installed.
 set(applications_dir ${CMAKE_INSTALL_LIBDIR}/shardkv)

@@ -1,6 +1,7 @@
 /* See sandbox.h. Files are identified by inode, as in Landlock, so links do not bypass a mark. */
 #include "mapreduce/worker/sandbox.h"
 
+#include "base/assert.h"
 #include "base/bytes.h"
 #include "base/containers/array.h"
 #include "client/settings/settings.h"
@@ -13,12 +14,9 @@
 #include <glob.h>
 #include <libgen.h>
 #include <limits.h>
-#include <linux/audit.h>
 #include <linux/capability.h>
-#include <linux/filter.h>
 #include <linux/landlock.h>
-#include <linux/seccomp.h>
-#include <stddef.h>
+#include <seccomp.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -27,14 +25,6 @@
 #include <sys/stat.h>
 #include <sys/syscall.h>
 #include <unistd.h>
-
-#if defined(__x86_64__)
-#define NATIVE_ARCH AUDIT_ARCH_X86_64
-#elif defined(__aarch64__)
-#define NATIVE_ARCH AUDIT_ARCH_AARCH64
-#else
-#define NATIVE_ARCH 0 /* the filter has not been ported */
-#endif
 
 /* Debian 12's kernel headers end at ABI version 2. */
 enum { ABI_REFER = 2, ABI_TRUNCATE = 3, ABI_SCOPES = 6 };
@@ -92,8 +82,11 @@ static long landlock_abi(void)
 
 bool sandbox_is_available(void)
 {
+    /* Other architectures have further calls that the filter would have to deny, such as chown32. */
+    uint32_t arch = seccomp_arch_native();
     errno = ENOSYS;
-    return NATIVE_ARCH != 0 && landlock_abi() >= 1 && prctl(PR_GET_SECCOMP) >= 0;
+    return (arch == SCMP_ARCH_X86_64 || arch == SCMP_ARCH_AARCH64) && landlock_abi() >= 1 &&
+           prctl(PR_GET_SECCOMP) >= 0;
 }
 
 /* Whether `matches` is true for an item of a comma-separated list, which may be NULL. */
@@ -420,81 +413,86 @@ static bool drop_capabilities(void)
     return syscall(SYS_capset, &header, kept) == 0;
 }
 
-#define LOAD(field) BPF_STMT(BPF_LD | BPF_W | BPF_ABS, offsetof(struct seccomp_data, field))
-#define LOAD_HIGH(field)                                                                           \
-    BPF_STMT(BPF_LD | BPF_W | BPF_ABS, offsetof(struct seccomp_data, field) + 4)
-#define ALLOW                      BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ALLOW)
-#define DENY                       BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ERRNO | EACCES)
-#define DENY_IF(comparison, value) BPF_JUMP(BPF_JMP | (comparison) | BPF_K, value, 0, 1), DENY
-
-/* Starts the `count` steps that decide about one call. They must not fall through. */
-#define FOR_CALL(number, count) BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, number, 0, count)
-#define MASK(bits)              BPF_STMT(BPF_ALU | BPF_AND | BPF_K, bits)
-#define DENY_UNLESS_NULL(field)                                                                    \
-    LOAD(field), DENY_IF(BPF_JGT, 0), LOAD_HIGH(field), DENY_IF(BPF_JGT, 0)
-/* Landlock does not check the access mode 3, which opens a file for ioctl and locks alone. */
-#define CHECK_OPEN(number, flags)                                                                  \
-    FOR_CALL(number, 5), LOAD(flags), MASK(O_ACCMODE), DENY_IF(BPF_JEQ, O_ACCMODE), ALLOW
-
-static bool filter_system_calls(bool network)
+/* The helpers return a negative errno value, as libseccomp does. It skips calls that this architecture
+ * lacks. */
+static int deny_always(scmp_filter_ctx filter)
 {
     /* Calls that are newer than Debian 12's headers have the same number on all architectures. */
     enum { FCHMODAT2 = 452, SETXATTRAT = 463, REMOVEXATTRAT = 466, FILE_SETATTR = 469 };
-    enum { FIRST_X32_CALL = 0x40000000 };
-    enum { IOCTL_TYPE_SHIFT = 8, BTRFS_IOCTLS = 0x94 };
-    struct sock_filter steps[] = {
-        LOAD(arch),
-        BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, NATIVE_ARCH, 1, 0),
-        DENY,
-        LOAD(nr),
-        DENY_IF(BPF_JGE, FIRST_X32_CALL),
-        DENY_IF(BPF_JEQ, SYS_io_uring_setup), /* its operations would bypass this filter */
-        FOR_CALL(SYS_openat2, 1), /* its flags are out of reach, and its callers fall back */
-        BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ERRNO | ENOSYS),
-        CHECK_OPEN(SYS_openat, args[2]),
-#ifdef SYS_chmod
-        CHECK_OPEN(SYS_open, args[1]),
-        DENY_IF(BPF_JEQ, SYS_chmod),
-        DENY_IF(BPF_JEQ, SYS_chown),
-        DENY_IF(BPF_JEQ, SYS_lchown),
-        DENY_IF(BPF_JEQ, SYS_utime),
-        DENY_IF(BPF_JEQ, SYS_utimes),
-        DENY_IF(BPF_JEQ, SYS_futimesat),
-#endif
-        DENY_IF(BPF_JEQ, SYS_fchmod),
-        DENY_IF(BPF_JEQ, SYS_fchmodat),
-        DENY_IF(BPF_JEQ, FCHMODAT2),
-        DENY_IF(BPF_JEQ, SYS_fchown),
-        DENY_IF(BPF_JEQ, SYS_fchownat),
-        DENY_IF(BPF_JEQ, SYS_truncate),
-        DENY_IF(BPF_JEQ, SYS_setxattr),
-        DENY_IF(BPF_JEQ, SYS_lsetxattr),
-        DENY_IF(BPF_JEQ, SYS_fsetxattr),
-        DENY_IF(BPF_JEQ, SETXATTRAT),
-        DENY_IF(BPF_JEQ, SYS_removexattr),
-        DENY_IF(BPF_JEQ, SYS_lremovexattr),
-        DENY_IF(BPF_JEQ, SYS_fremovexattr),
-        DENY_IF(BPF_JEQ, REMOVEXATTRAT),
-        DENY_IF(BPF_JEQ, FILE_SETATTR),
-        FOR_CALL(SYS_utimensat, 13), /* allows futimens(fd, NULL) */
-        DENY_UNLESS_NULL(args[1]),
-        DENY_UNLESS_NULL(args[2]),
-        ALLOW,
-        FOR_CALL(SYS_ioctl, 11), /* those of file systems set attributes through any descriptor */
-        LOAD(args[1]),
-        MASK(0xff << IOCTL_TYPE_SHIFT),
-        DENY_IF(BPF_JEQ, 'f' << IOCTL_TYPE_SHIFT),
-        DENY_IF(BPF_JEQ, 'v' << IOCTL_TYPE_SHIFT),
-        DENY_IF(BPF_JEQ, 'X' << IOCTL_TYPE_SHIFT),
-        DENY_IF(BPF_JEQ, BTRFS_IOCTLS << IOCTL_TYPE_SHIFT),
-        ALLOW,
-        FOR_CALL(SYS_socket, 3),
-        LOAD(args[0]),
-        DENY_IF(network ? BPF_JEQ : BPF_JGE, network ? AF_UNIX : 0),
-        ALLOW,
+    static const int calls[] =
+        {
+            SCMP_SYS(chmod),
+            SCMP_SYS(fchmod),
+            SCMP_SYS(fchmodat),
+            FCHMODAT2,
+            SCMP_SYS(chown),
+            SCMP_SYS(lchown),
+            SCMP_SYS(fchown),
+            SCMP_SYS(fchownat),
+            SCMP_SYS(utime),
+            SCMP_SYS(utimes),
+            SCMP_SYS(futimesat),
+            SCMP_SYS(truncate),
+            SCMP_SYS(setxattr),
+            SCMP_SYS(lsetxattr),
+            SCMP_SYS(fsetxattr),
+            SETXATTRAT,
+            SCMP_SYS(removexattr),
+            SCMP_SYS(lremovexattr),
+            SCMP_SYS(fremovexattr),
+            REMOVEXATTRAT,
+            FILE_SETATTR,
+            SCMP_SYS(io_uring_setup), /* its operations would bypass this filter */
+        };
+    /* The flags of openat2 are out of reach, and its callers fall back to openat. */
+    int error = seccomp_rule_add(filter, SCMP_ACT_ERRNO(ENOSYS), SCMP_SYS(openat2), 0);
+    for (size_t i = 0; i < sizeof(calls) / sizeof(calls[0]) && error == 0; i++) {
+        error = seccomp_rule_add(filter, SCMP_ACT_ERRNO(EACCES), calls[i], 0);
+    }
+    return error;
+}
+
+static int deny_by_argument(scmp_filter_ctx filter, bool network)
+{
+    enum { IOCTL_TYPE = 0xff00, TYPE_SHIFT = 8, BTRFS_IOCTLS = 0x94 };
+    const struct {
+        int call;
+        struct scmp_arg_cmp condition;
+    } rules[] = {
+        /* Landlock does not check the access mode 3, which opens a file for ioctl and locks alone. */
+        {SCMP_SYS(open), SCMP_A1(SCMP_CMP_MASKED_EQ, O_ACCMODE, O_ACCMODE)},
+        {SCMP_SYS(openat), SCMP_A2(SCMP_CMP_MASKED_EQ, O_ACCMODE, O_ACCMODE)},
+        /* This leaves futimens(fd, NULL). */
+        {SCMP_SYS(utimensat), SCMP_A1(SCMP_CMP_NE, 0)},
+        {SCMP_SYS(utimensat), SCMP_A2(SCMP_CMP_NE, 0)},
+        /* The ioctls of file systems set attributes through any descriptor. */
+        {SCMP_SYS(ioctl), SCMP_A1(SCMP_CMP_MASKED_EQ, IOCTL_TYPE, 'f' << TYPE_SHIFT)},
+        {SCMP_SYS(ioctl), SCMP_A1(SCMP_CMP_MASKED_EQ, IOCTL_TYPE, 'v' << TYPE_SHIFT)},
+        {SCMP_SYS(ioctl), SCMP_A1(SCMP_CMP_MASKED_EQ, IOCTL_TYPE, 'X' << TYPE_SHIFT)},
+        {SCMP_SYS(ioctl), SCMP_A1(SCMP_CMP_MASKED_EQ, IOCTL_TYPE, BTRFS_IOCTLS << TYPE_SHIFT)},
+        /* The kernel ignores the upper half of an int, so the filter must too. */
+        {SCMP_SYS(socket), SCMP_A0(SCMP_CMP_MASKED_EQ, UINT32_MAX, AF_UNIX)},
     };
-    const struct sock_fprog program = {.len = sizeof(steps) / sizeof(steps[0]), .filter = steps};
-    return prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, &program) == 0;
+    int error = network ? 0 : seccomp_rule_add(filter, SCMP_ACT_ERRNO(EACCES), SCMP_SYS(socket), 0);
+    for (size_t i = 0; i < sizeof(rules) / sizeof(rules[0]) && error == 0; i++) {
+        error =
+            seccomp_rule_add(filter, SCMP_ACT_ERRNO(EACCES), rules[i].call, 1, rules[i].condition);
+    }
+    return error;
+}
+
+static bool filter_system_calls(bool network)
+{
+    scmp_filter_ctx filter = seccomp_init(SCMP_ACT_ALLOW);
+    ASSERT(filter != NULL);
+    /* This covers the 32-bit and x32 calls of a 64-bit kernel. */
+    int error = seccomp_attr_set(filter, SCMP_FLTATR_ACT_BADARCH, SCMP_ACT_ERRNO(EACCES));
+    error = error != 0 ? error : deny_always(filter);
+    error = error != 0 ? error : deny_by_argument(filter, network);
+    error = error != 0 ? error : seccomp_load(filter);
+    seccomp_release(filter);
+    errno = -error;
+    return error == 0;
 }
 
 bool sandbox_enter(int ruleset, bool network)
