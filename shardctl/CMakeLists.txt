@@ -1,5 +1,5 @@
 skv_room(NAME shardctl EXCEPT "^job/" USES base proto cluster/policy base/rpc server/auth client cluster/placement cluster/control backup/formats backup
-    LIBRARIES PkgConfig::COMPRESSION)
+    LIBRARIES PkgConfig::LIBARCHIVE)
 
 # `shardctl job` registers itself from a constructor, which the linker would drop from a library.
 file(GLOB job_sources CONFIGURE_DEPENDS job/*.c)

@@ -5,8 +5,8 @@
 #include "base/containers/array.h"
 #include "cluster/control/json_call.h"
 #include "proto/methods.h"
-#include "shardctl/support/archive.h"
 #include "shardctl/support/fetch.h"
+#include "shardctl/support/tarball.h"
 #include "shardctl/view.h"
 
 #include <errno.h>
@@ -17,7 +17,7 @@
 
 struct bundle {
     struct ctl *ctl;
-    struct archive *archive;
+    struct tarball *archive;
     ARRAY(struct fetch) fetches; /* grows while it is processed */
     ARRAY(struct view_replica) replicas;
     json_t *asked;     /* a set of node addresses */
@@ -34,7 +34,7 @@ struct bundle {
 
 static void add_text(struct bundle *bundle, const char *dir, const char *name, const char *text)
 {
-    archive_add(bundle->archive, dir, name, bytes_of_string(text));
+    tarball_add(bundle->archive, dir, name, bytes_of_string(text));
     bundle->file_count++;
 }
 
@@ -300,7 +300,7 @@ static int run(struct ctl *ctl, const char *path)
     if (code != CTL_DONE) {
         return code;
     }
-    struct archive *archive = archive_open(path);
+    struct tarball *archive = tarball_open(path);
     if (archive == NULL) {
         return ctl_fail(ctl, CTL_NOT_DONE, "cannot create %s: %s; name another file", path,
                         strerror(errno));
@@ -312,7 +312,7 @@ static int run(struct ctl *ctl, const char *path)
                             .dirs = json_object(),
                             .missing = json_array()};
     code = collect(&bundle);
-    int write_errno = archive_close(archive);
+    int write_errno = tarball_close(archive);
     if (code == CTL_DONE && write_errno != 0) {
         code = ctl_fail(ctl, CTL_NOT_DONE, "cannot write %s: %s", path, strerror(write_errno));
     }
