@@ -1,4 +1,7 @@
-/* See decompress.h. Each library has an adapter with the same three functions. */
+/* See decompress.h. Each library has an adapter with the same three functions.
+ *
+ * libarchive cannot replace them. It does not verify gzip's checksum, and it ignores a corrupt or
+ * truncated header after a gzip, bzip2 or LZ4 stream, so an import would silently lose rows. */
 #include "backup/formats/decompress.h"
 
 #define ZLIB_CONST
