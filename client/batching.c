@@ -12,20 +12,15 @@ int client_start_deferred(struct skv_client *client, const struct skv_command *c
     }
     if (single_key_count == 0) {
         int error =
-            client__start_group_txn(client, commands, manner | CLIENT_DEFERS, done, contexts[0]);
+            client_start_group_txn(client, commands, manner | CLIENT_DEFERS, done, contexts[0]);
         *started = error == 0;
-        return client__code(error);
+        return client_code(error);
     }
     atomic_uint taken = 0;
-    int error = client__start_together(client, commands, NULL, single_key_count,
-                                       manner | CLIENT_DEFERS, done, contexts, &taken);
+    int error = client_start_together(client, commands, NULL, single_key_count,
+                                      manner | CLIENT_DEFERS, done, contexts, &taken);
     *started = taken;
-    return client__code(error);
-}
-
-void client_flush(struct skv_client *client)
-{
-    client__pump(client);
+    return client_code(error);
 }
 
 uint32_t client_shard_count(struct skv_client *client)

@@ -2,8 +2,8 @@
 #ifndef CLIENT_BATCHING_H
 #define CLIENT_BATCHING_H
 
+#include "client/embedded.h"
 #include "client/router/read_span.h"
-#include "client/shardkv.h"
 #include "proto/ranges/shard_map.h"
 
 /* As skv_start for the first *started of the commands, but they may stay queued until client_flush.
@@ -17,8 +17,6 @@ struct txn_step;
  * must be within the limits. At a full quota or disk, it does not try the overdraft. */
 int client_start_large_txn(struct skv_client *client, const struct txn_step *steps, uint32_t count,
                            uint32_t timeout_ms, uint32_t manner, skv_done_fn done, void *context);
-/* May run callbacks on the calling thread. */
-void client_flush(struct skv_client *client);
 
 /* In the callback of a get that is done: when its result was current. */
 struct read_span client_read_span(void);

@@ -13,7 +13,6 @@
 #include "client/batching.h"
 #include "client/caller.h"
 #include "client/embedded.h"
-#include "client/request_id.h"
 #include "client/settings/login_check.h"
 #include "client/settings/open.h"
 #include "client/settings/settings.h"
@@ -82,7 +81,7 @@ struct read_span client_read_span(void)
     return delivered_span;
 }
 
-int client__code(int error)
+int client_code(int error)
 {
     switch (error) {
     case 0:
@@ -228,7 +227,7 @@ static void send_batches(struct skv_client *client, struct round *round)
 
 static int completion_code(struct skv_client *client, const struct router_completion *completion)
 {
-    int code = client__code(completion->error);
+    int code = client_code(completion->error);
     if (completion->outcome != OUTCOME_NOT_DONE) {
         return code;
     }
@@ -483,9 +482,9 @@ static void follow_caller(struct skv_client *client, struct started *started)
     }
 }
 
-int client__start_together(struct skv_client *client, const struct skv_command *commands,
-                           const struct request_tag *const *tags, uint32_t count, uint32_t manner,
-                           skv_done_fn done, void *const *contexts, atomic_uint *started)
+int client_start_together(struct skv_client *client, const struct skv_command *commands,
+                          const struct request_tag *const *tags, uint32_t count, uint32_t manner,
+                          skv_done_fn done, void *const *contexts, atomic_uint *started)
 {
     uint32_t taken = 0;
     int error = 0;
@@ -542,14 +541,14 @@ int client__start_cleanup(struct skv_client *client, const struct skv_command *c
     return error;
 }
 
-int client__start(struct skv_client *client, const struct skv_command *command, uint32_t manner,
-                  skv_done_fn done, void *context)
+int client_start(struct skv_client *client, const struct skv_command *command, uint32_t manner,
+                 skv_done_fn done, void *context)
 {
-    return client__start_once(client, command, (struct request_id){{0, 0}}, manner, done, context);
+    return client_start_once(client, command, (struct request_id){{0, 0}}, manner, done, context);
 }
 
-int client__start_once(struct skv_client *client, const struct skv_command *command,
-                       struct request_id id, uint32_t manner, skv_done_fn done, void *context)
+int client_start_once(struct skv_client *client, const struct skv_command *command,
+                      struct request_id id, uint32_t manner, skv_done_fn done, void *context)
 {
     if (client__is_inherited(client)) {
         return ERR_SHUTDOWN;
@@ -596,7 +595,7 @@ int client__start_once(struct skv_client *client, const struct skv_command *comm
 int skv_start(struct skv_client *client, const struct skv_command *command, skv_done_fn done,
               void *context)
 {
-    return client__code(client__start(client, command, 0, done, context));
+    return client_code(client_start(client, command, 0, done, context));
 }
 
 void skv_stats(struct skv_client *client, struct skv_stats *out)
@@ -756,7 +755,7 @@ int client_check_login(struct skv_client *client, uint32_t timeout_ms, char *why
 {
     uint64_t deadline_ns = clock_now_ns(client->clock) + timeout_ms * NS_PER_MS;
     why[0] = '\0';
-    return client__code(await_controller(client, deadline_ns, why, why_size));
+    return client_code(await_controller(client, deadline_ns, why, why_size));
 }
 
 /* If no controller reports its identity at first, waits for one to answer a query and asks again.
@@ -852,7 +851,7 @@ int client__open(const struct skv_options *options, const struct client_settings
     if (error != 0) {
         destroy(client);
         client_settings_explain(settings, error, why, why_size);
-        return client__code(error);
+        return client_code(error);
     }
     *out = client;
     return 0;

@@ -3,7 +3,6 @@
 #include "client/client_internal.h"
 
 #include "base/assert.h"
-#include "client/request_id.h"
 #include "proto/operations.h"
 #include <semaphore.h>
 #include <stdlib.h>
@@ -25,8 +24,8 @@ static void wake(void *context, const struct skv_result *result)
     (void)sem_post(&waiter->done);
 }
 
-int client__run(struct skv_client *client, const struct skv_command *command,
-                struct skv_result *result)
+int client_run(struct skv_client *client, const struct skv_command *command,
+               struct skv_result *result)
 {
     return client__run_once(client, command, (struct request_id){{0, 0}}, result);
 }
@@ -37,14 +36,14 @@ int client__run_once(struct skv_client *client, const struct skv_command *comman
     struct waiter waiter = {.result = result};
     *result = (struct skv_result){0};
     ASSERT(sem_init(&waiter.done, 0, 0) == 0);
-    int error = client__start_once(client, command, id, CLIENT_WAITS, wake, &waiter);
+    int error = client_start_once(client, command, id, CLIENT_WAITS, wake, &waiter);
     if (error == 0) {
         while (sem_wait(&waiter.done) != 0) {
             /* EINTR: a signal of the user's; the command ends by its deadline all the same. */
         }
     } else {
         result->outcome = SKV_NOT_DONE;
-        result->code = client__code(error);
+        result->code = client_code(error);
     }
     (void)sem_destroy(&waiter.done);
     return result->code;
@@ -62,7 +61,7 @@ static int run_on_key(struct skv_client *client, enum skv_op op, struct bytes ke
                                         .value_size = value.size,
                                         .expected = expected,
                                         .timeout_ms = timeout_ms};
-    return client__run(client, &command, result);
+    return client_run(client, &command, result);
 }
 
 /* Defines skv_get, skv_put and the other functions of the table in proto/operations.h. Each kind of

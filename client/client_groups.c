@@ -90,8 +90,8 @@ static int use_and_unlock(struct skv_client *client, uint64_t id, const char *ad
     return error;
 }
 
-int client__group_use(struct skv_client *client, uint32_t shard, uint32_t shard_count,
-                      struct asked_group **out)
+int client_group_use(struct skv_client *client, uint32_t shard, uint32_t shard_count,
+                     struct asked_group **out)
 {
     struct buf addresses = {0};
     pthread_mutex_lock(&client->mutex);
@@ -151,8 +151,8 @@ const struct shard_map *client__await_map(struct skv_client *client, uint32_t sh
     return map;
 }
 
-void client__group_release(struct skv_client *client, struct asked_group *group, uint32_t shard,
-                           int error, const struct msg_route *route)
+void client_group_release(struct skv_client *client, struct asked_group *group, uint32_t shard,
+                          int error, const struct msg_route *route)
 {
     pthread_mutex_lock(&client->mutex);
     if (error == ERR_WRONG_GROUP || error == ERR_SHARD_MOVING || error == ERR_UNAVAILABLE ||

@@ -5,7 +5,9 @@
  * send and nothing that waits happens under it: what the router wants done is taken out in rounds
  * (struct round) and done after unlocking. A stream is opened, cancelled and put to rest under it,
  * so that an event of a stream always finds its connection listed, and one with an answer due is
- * read. */
+ * read.
+ *
+ * Only client/ and its tests may include this header. Other modules use embedded.h. */
 #ifndef CLIENT_CLIENT_INTERNAL_H
 #define CLIENT_CLIENT_INTERNAL_H
 
@@ -13,9 +15,9 @@
 #include "base/rpc/rpc.h"
 #include "client/callbacks.h"
 #include "client/controller/controller_client.h"
+#include "client/embedded.h"
 #include "client/fork.h"
 #include "client/router/router.h"
-#include "client/shardkv.h"
 #include <pthread.h>
 #include <stdatomic.h>
 
@@ -96,18 +98,12 @@ void client__connections_cancel_all(struct skv_client *client);
 void client__connections_close_idle(struct skv_client *client, uint64_t now_ns);
 
 /* ---- client_groups.c ---- */
-/* Who serves a shard; gives a use of it. ERR_UNAVAILABLE: it has none, or `shard_count` is not
- * that of the client's map or of an earlier one. */
-int client__group_use(struct skv_client *client, uint32_t shard, uint32_t shard_count,
-                      struct asked_group **out) MUST_USE;
-/* A group that need not serve anything: at its addresses in the config, or else at these. */
+/* As client_group_use, for a group that need not serve anything: at its addresses in the config, or else at these. */
 int client__group_use_by_id(struct skv_client *client, uint64_t id, const char *addresses,
                             struct asked_group **out) MUST_USE;
-/* takes the use; `error`: what it has answered about the shard. ERR_SHARD_RANGE implies client__want_map. */
-void client__group_release(struct skv_client *client, struct asked_group *group, uint32_t shard,
-                           int error, const struct msg_route *route);
 /* After SHARD_RANGE about `shard`: fetches the map's changes from its group and from the controllers. Does
- * not block. The group may be the one that lags, so retry after a pause even if no newer map comes. */
+ * not block. The group may be the one that lags, so retry after a pause even if no newer map comes.
+ * client_group_release with ERR_SHARD_RANGE does the same. */
 void client__want_map(struct skv_client *client, uint32_t shard);
 /* The same, but waits up to 20 ms for a map with another version. gives the newest known one. */
 const struct shard_map *client__await_map(struct skv_client *client, uint32_t shard,
@@ -128,8 +124,6 @@ void client__locks_close(struct skv_client *client);
 /* ---- client.c ---- */
 /* Without the mutex: does everything the router wants done. */
 void client__pump(struct skv_client *client);
-/* The errors of the house in the words of shardkv.h. */
-int client__code(int error);
 /* For the code of a call that was not executed. A client that the controllers deny cannot find the groups that would deny
  * it, so SKV_UNAVAILABLE and SKV_TIMEOUT become SKV_DENIED. Without the client's mutex. */
 int client__explain(struct skv_client *client, int code);
@@ -138,28 +132,15 @@ enum { CLIENT_SHARD_RANGE = -ERR_SHARD_RANGE };
 /* Completes `routed`, a field-by-field copy of `command`, with its operation and options. If the
  * arguments are invalid it clears the key, so that router_submit returns ERR_INVALID. */
 void client__translate(const struct skv_command *command, struct router_command *routed);
-enum {                          /* how to start a command; any of these, or 0 */
-       CLIENT_WAITS = 1,        /* for room, until the deadline; else there may be none: ERR_BUSY */
-       CLIENT_DEFERS = 64,      /* only queue it: the caller will call client__pump */
-       CLIENT_GROUP_TXN = 128,  /* OP_OPTION_GROUP_TXN */
-       CLIENT_AS_PARTS = 2048,  /* OP_OPTION_AS_PARTS */
-       CLIENT_TWO_PHASE = 4096, /* do not try a group transaction */
-       CLIENT_OUT_OF_ORDER = 8192, /* router_command.is_out_of_order */
-       CLIENT_SHORT_WAIT = 16384,  /* router_command.limits_lock_wait */
-       CLIENT_UNLIMITED = 65536,   /* router_command.is_unlimited */
-       CLIENT_ONE_COMMAND = 512,   /* send a transaction as it is */
-       CLIENT_OVERDRAFT = 256,     /* OP_OPTION_OVERDRAFT */
-       CLIENT_GIVES_WAY = 2        /* router_command.gives_way */
+/* More flags for the `manner` of client_start. */
+enum {
+    CLIENT_GROUP_TXN = CLIENT_FIRST_PRIVATE,         /* OP_OPTION_GROUP_TXN */
+    CLIENT_AS_PARTS = CLIENT_FIRST_PRIVATE << 1,     /* OP_OPTION_AS_PARTS */
+    CLIENT_TWO_PHASE = CLIENT_FIRST_PRIVATE << 2,    /* do not try a group transaction */
+    CLIENT_OUT_OF_ORDER = CLIENT_FIRST_PRIVATE << 3, /* router_command.is_out_of_order */
+    CLIENT_ONE_COMMAND = CLIENT_FIRST_PRIVATE << 4,  /* send a transaction as it is */
+    CLIENT_GIVES_WAY = CLIENT_FIRST_PRIVATE << 5,    /* router_command.gives_way */
 };
-/* skv_start, but told how. */
-int client__start(struct skv_client *client, const struct skv_command *command, uint32_t manner,
-                  skv_done_fn done, void *context);
-/* Several, each in one shard; what goes to one server leaves in one message. Starts them in their order, as many as there
- * is room for, and sets *started to that number before the first can end. Waits for room for the first one only.
- * An error: none was started. `tags` has a request tag or NULL for each command. */
-int client__start_together(struct skv_client *client, const struct skv_command *commands,
-                           const struct request_tag *const *tags, uint32_t count, uint32_t manner,
-                           skv_done_fn done, void *const *contexts, atomic_uint *started) MUST_USE;
 /* Queues a FINISH, CANCEL or FORGET, even while skv_close waits. A thread of the library sends it.
  * `sent` may be NULL. It runs once the command has left or ended, possibly in parallel with `done`. */
 int client__start_cleanup(struct skv_client *client, const struct skv_command *command,
@@ -174,7 +155,7 @@ int client__take_steps(const struct skv_step *given, size_t count, size_t step_s
 struct skv_command client__part_command(struct bytes key, struct bytes part, uint32_t timeout_ms);
 
 /* ---- txn_start.c ---- */
-/* As client__start_once for SKV_TXN: chooses the protocol. */
+/* As client_start_once for SKV_TXN: chooses the protocol. */
 int client__txn_start(struct skv_client *client, const struct skv_command *command,
                       struct request_id id, uint32_t manner, skv_done_fn done, void *context);
 
@@ -184,52 +165,32 @@ struct txn_across;
  * other. ERR_TOO_LARGE: it needs client__large_txn_start. */
 int client__across_create(struct skv_client *client, const struct skv_command *command,
                           struct request_id id, struct txn_across **out) MUST_USE;
-/* takes it. As client__start */
+/* takes it. As client_start */
 int client__across_start(struct txn_across *across, uint32_t manner, skv_done_fn done,
                          void *context);
 /* The result of a transaction with a request ID, given the home's answer to RESOLVE. */
 struct skv_result client__txn_resolved(const struct skv_result *answer);
 
 /* ---- large_txn.c ---- */
-/* As client__start_once, for a command SKV_TXN of any size. */
+/* As client_start_once, for a command SKV_TXN of any size. */
 int client__large_txn_start(struct skv_client *client, const struct skv_command *command,
                             struct request_id id, uint32_t manner, skv_done_fn done, void *context);
 
 /* ---- group_txn.c ---- */
-/* As client__start_once for SKV_TXN. ERR_NOT_FOUND: it cannot be a group transaction now. */
+/* As client_start_once for SKV_TXN. ERR_NOT_FOUND: it cannot be a group transaction now. */
 int client__try_group_txn(struct skv_client *client, const struct skv_command *command,
                           struct request_id id, uint32_t manner, skv_done_fn done, void *context);
-/* As client__start for the Redis gateway's SKV_TXN. A rate limit counts each of its writes, because
- * they are separate Redis commands. The key and value must stay valid until `done`. */
-int client__start_group_txn(struct skv_client *client, const struct skv_command *command,
-                            uint32_t manner, skv_done_fn done, void *context);
 
-/* ---- scan.c ---- */
-/* skv_scan_open for the rows of one shard. For shardctl. */
-int client__scan_shard(struct skv_client *client, uint32_t shard,
-                       const struct skv_scan_options *options, struct skv_scan **out, char *why,
-                       size_t why_size);
-/* Why the last skv_scan_next gave no row: an error of the house, and words for people, "" if there are
- * none, in `text`. 0: no answer has come. */
-int client__scan_error(struct skv_scan *scan, char *text, size_t text_size);
-/* For a reader that never waits in skv_scan_next: it calls that again after `notify`, or at
- * client__scan_wake_ns. `notify` runs under the scan's lock, so it must not use the library. */
-void client__scan_notify(struct skv_scan *scan, void (*notify)(void *context), void *context);
-uint64_t client__scan_wake_ns(struct skv_scan *scan);
-
-/* ---- client_many.c, snapshot.c ---- */
-/* skv_get_many and skv_snapshot with bounded memory: SKV_TOO_LARGE if the values exceed `bytes_max`.
- * The gets add their spans to `overlap`, unless it is NULL. */
+/* ---- client_many.c ---- */
+/* As skv_get_many, but it returns SKV_TOO_LARGE if the values exceed `bytes_max`. The gets add their
+ * spans to `overlap`, unless it is NULL. */
 int client__get_many(struct skv_client *client, const struct skv_key *keys, size_t count,
                      uint32_t timeout_ms, struct skv_result *results, size_t bytes_max,
                      struct read_overlap *overlap);
-int client__snapshot(struct skv_client *client, const struct skv_key *keys, size_t count,
-                     uint32_t timeout_ms, struct skv_result *results, size_t bytes_max);
 
 /* ---- client_blocking.c ---- */
-/* Any operation, as its own blocking function runs it. Also for shardctl, which is built of the
- * same objects. */
-int client__run(struct skv_client *client, const struct skv_command *command,
-                struct skv_result *result);
+/* As client_run, with a request ID as in client_start_once. */
+int client__run_once(struct skv_client *client, const struct skv_command *command,
+                     struct request_id id, struct skv_result *result);
 
 #endif

@@ -70,11 +70,11 @@ static size_t start_some(struct skv_client *client, const struct skv_command *co
     }
     atomic_uint started = 1;
     int error = get_count > 1 && !client__is_inherited(client)
-                    ? client__start_together(client, commands, NULL, get_count, CLIENT_WAITS,
-                                             one_done, contexts, &started)
-                    : client__start(client, commands, CLIENT_WAITS, one_done, ones);
+                    ? client_start_together(client, commands, NULL, get_count, CLIENT_WAITS,
+                                            one_done, contexts, &started)
+                    : client_start(client, commands, CLIENT_WAITS, one_done, ones);
     if (error != 0) { /* it never runs */
-        one_done(ones, &(struct skv_result){.outcome = SKV_NOT_DONE, .code = client__code(error)});
+        one_done(ones, &(struct skv_result){.outcome = SKV_NOT_DONE, .code = client_code(error)});
         return 1;
     }
     return started;

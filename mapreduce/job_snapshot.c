@@ -231,7 +231,7 @@ int job_snapshot_create(struct skv_client *client, const char *id, const char *p
     struct cluster_snapshot snapshot;
     int error = take(&row, &snapshot, why);
     if (error == ERR_UNSUPPORTED || error == ERR_DENIED) {
-        return client__code(error);
+        return client_code(error);
     }
     if (error != 0) {
         return write_row(&row, encode_pending(&row, 0), NULL);
@@ -367,7 +367,7 @@ int job_snapshot_replace(struct skv_client *client, const char *id, const json_t
         (void)snprintf(text, sizeof(text), "cannot take a snapshot of its input: %s", why);
         (void)job_end(client, id, "failed", text);
     }
-    return client__code(error);
+    return client_code(error);
 }
 
 /* ---- the pin ---- */

@@ -54,11 +54,11 @@ static int share(struct skv_client *client, const char *key, uint64_t index, uin
 static int find_group(struct skv_client *client, const struct moments_wanted *wanted, uint64_t *id)
 {
     struct asked_group *group;
-    int error = client__group_use(client, wanted->shard, wanted->shard_count, &group);
+    int error = client_group_use(client, wanted->shard, wanted->shard_count, &group);
     *id = 0;
     if (error == 0) {
-        *id = group->id;
-        client__group_release(client, group, wanted->shard, 0, NULL);
+        *id = client_group_id(group);
+        client_group_release(client, group, wanted->shard, 0, NULL);
     }
     return error == ERR_UNAVAILABLE ? 0 : error; /* moment_open waits for one */
 }
@@ -84,7 +84,8 @@ static bool try_open(struct moment *out, struct skv_client *client,
                                          .shared = true};
     *error = moment_open(out, client, &moment, ANSWER_NS);
     if (*error == 0 && out->index != index) {
-        bool shared = out->group->id == group && share(client, key, out->index, version) == SKV_OK;
+        bool shared = client_group_id(out->group) == group &&
+                      share(client, key, out->index, version) == SKV_OK;
         if (!shared) {
             moment_close(out);
             return false;

@@ -48,7 +48,7 @@
 
 #include "backup/files/clock_sample.h"
 #include "backup/storage/place.h"
-#include "client/watch/watch_internal.h"
+#include "client/watch/watch_journal.h"
 #include "proto/ranges/shard_map.h"
 
 enum { JOURNAL_FORMAT = 1, JOURNAL_FORMAT_ORDERED = 2, JOURNAL_BLOCK_BYTES = 1024 * 1024 };

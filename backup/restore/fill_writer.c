@@ -12,7 +12,8 @@
 #include "base/crc32c.h"
 #include "client/access/writer.h"
 #include "client/batching.h"
-#include "client/client_internal.h"
+#include "client/controller/controller_client.h"
+#include "client/embedded.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 
@@ -112,7 +113,8 @@ static bool is_ordered(const struct fill_writer *writer, uint32_t stream)
 /* Shards are named one by one, so no prefix that is added can hide a key. */
 static struct msg_request_header header_of(const struct skv_client *client)
 {
-    return (struct msg_request_header){.cluster_id = client->cluster_id, .map_version = UINT64_MAX};
+    return (struct msg_request_header){.cluster_id = client_cluster_id(client),
+                                       .map_version = UINT64_MAX};
 }
 
 /* ---- puts ---- */
@@ -196,8 +198,8 @@ static bool ask_bound(struct slot *slot, struct msg_fill_request *message, uint6
     struct buf request = {0};
     struct buf reply = {0};
     msg_fill_request_encode(message, &request);
-    int error = controller_client_call_wait(slot->group->calls, METHOD_KV_FILL, &request,
-                                            deadline_ns, &reply, NULL, 0);
+    int error = controller_client_call_wait(client_group_calls(slot->group), METHOD_KV_FILL,
+                                            &request, deadline_ns, &reply, NULL, 0);
     bool failed = error != 0 && error != ERR_INVALID;
     if (failed) {
         fill_answered(slot, error, NULL, buf_view(&reply));
@@ -216,10 +218,10 @@ static bool start_fill(struct fill_writer *writer, struct slot *slot)
     const struct batch *batch = &slot->batch;
     struct skv_client *client = options->client;
     fill_writer_flush_puts(writer, slot->stream);
-    if (client__group_use(client, slot->to.shard, options->hash_count, &slot->group) != 0) {
+    if (client_group_use(client, slot->to.shard, options->hash_count, &slot->group) != 0) {
         return false;
     }
-    uint64_t deadline_ns = clock_now_ns(client->clock) + options->timeout_ns;
+    uint64_t deadline_ns = clock_now_ns(client_clock(client)) + options->timeout_ns;
     struct bytes common =
         fill_common_prefix(row_at(batch, 0).key, row_at(batch, batch->rows.count - 1).key);
     struct msg_fill_request message = {
@@ -237,11 +239,11 @@ static bool start_fill(struct fill_writer *writer, struct slot *slot)
     message.rows_crc32c = crc32c_extend(0, message.rows.data, message.rows.size);
     msg_fill_request_encode(&message, &request);
     int error =
-        controller_client_call_tracked(slot->group->calls, METHOD_KV_FILL, &request, deadline_ns,
-                                       fill_answered, slot, &slot->maybe_executed);
+        controller_client_call_tracked(client_group_calls(slot->group), METHOD_KV_FILL, &request,
+                                       deadline_ns, fill_answered, slot, &slot->maybe_executed);
     buf_deinit(&request);
     if (error != 0) {
-        client__group_release(client, slot->group, slot->to.shard, error, NULL);
+        client_group_release(client, slot->group, slot->to.shard, error, NULL);
     }
     return error == 0;
 }
@@ -279,8 +281,8 @@ static void finish_fill(struct fill_writer *writer, struct slot *slot)
 {
     struct target *target = &writer->targets[slot->stream];
     const struct msg_fill_response *response = &slot->response;
-    client__group_release(writer->options.client, slot->group, slot->to.shard, slot->error,
-                          response->header.has_route ? &response->header.route : NULL);
+    client_group_release(writer->options.client, slot->group, slot->to.shard, slot->error,
+                         response->header.has_route ? &response->header.route : NULL);
     target->version_below = response->version_below;
     slot->maybe_executed |= err_outcome(response->header.error) == OUTCOME_UNKNOWN;
     bool found = slot->error == ERR_EXISTS && response->same && writer->options.mode == FILL_ADD;
@@ -350,11 +352,11 @@ static struct destination route(struct fill_writer *writer, struct target *targe
     struct destination to = {.shard = shard_map_find(map, row_at(batch, 0).key)};
     struct asked_group *group = NULL;
     if (shard_map_is_range(map, to.shard) &&
-        client__group_use(client, to.shard, map->hash_count, &group) == 0) {
+        client_group_use(client, to.shard, map->hash_count, &group) == 0) {
         const struct shard_range *range = &map->ranges[to.shard - map->hash_count];
         to.fits = key_interval_has(range->keys, row_at(batch, batch->rows.count - 1).key);
-        to.owner = group->id;
-        client__group_release(client, group, to.shard, 0, NULL);
+        to.owner = client_group_id(group);
+        client_group_release(client, group, to.shard, 0, NULL);
         target->refusals = range->version == target->range_version ? target->refusals : 0;
         target->range_version = range->version;
     }
@@ -525,7 +527,7 @@ static uint64_t ask_version(const struct fill_writer *writer, uint32_t shard)
     const struct fill_writer_options *options = &writer->options;
     struct skv_client *client = options->client;
     struct asked_group *group = NULL;
-    if (client__group_use(client, shard, options->hash_count, &group) != 0) {
+    if (client_group_use(client, shard, options->hash_count, &group) != 0) {
         return 0;
     }
     struct buf request = {0};
@@ -537,10 +539,10 @@ static uint64_t ask_version(const struct fill_writer *writer, uint32_t shard)
                                                        .rows_max = 1,
                                                        .keys_only = true},
                             &request);
-    int error = controller_client_call_wait(group->calls, METHOD_KV_SCAN, &request,
-                                            clock_now_ns(client->clock) + options->timeout_ns,
-                                            &reply, NULL, 0);
-    client__group_release(client, group, shard, error, NULL);
+    int error = controller_client_call_wait(
+        client_group_calls(group), METHOD_KV_SCAN, &request,
+        clock_now_ns(client_clock(client)) + options->timeout_ns, &reply, NULL, 0);
+    client_group_release(client, group, shard, error, NULL);
     error = error != 0 ? error : msg_scan_response_decode(buf_view(&reply), &response);
     uint64_t version = error == 0 ? response.shard_version : 0;
     msg_scan_response_deinit(&response);

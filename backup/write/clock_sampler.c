@@ -5,6 +5,8 @@
  * within a second while it is much wider than the group's previous one. */
 #include "backup/write/clock_sampler.h"
 
+#include "client/controller/controller_client.h"
+#include "client/embedded.h"
 #include "proto/messages/messages_clock.h"
 #include "proto/methods.h"
 
@@ -39,15 +41,15 @@ static int call(struct skv_client *client, const struct clock *clock,
     struct buf reply = {0};
     struct msg_clock_response response;
     char text[RPC_ERROR_TEXT_BYTES_MAX];
-    msg_clock_request_encode(&(struct msg_clock_request){{.cluster_id = client->cluster_id}},
+    msg_clock_request_encode(&(struct msg_clock_request){{.cluster_id = client_cluster_id(client)}},
                              &request);
     uint64_t sent_ns = clock_now_ns(clock);
-    int error = controller_client_call_wait(group->calls, METHOD_KV_CLOCK, &request,
+    int error = controller_client_call_wait(client_group_calls(group), METHOD_KV_CLOCK, &request,
                                             sent_ns + NS_PER_S, &reply, text, sizeof(text));
     uint64_t received_ns = clock_now_ns(clock);
     error = error != 0 ? error : msg_clock_response_decode(buf_view(&reply), &response);
     if (error == 0) {
-        *out = (struct clock_sample){.group = group->id,
+        *out = (struct clock_sample){.group = client_group_id(group),
                                      .stamp = response.stamp,
                                      .earliest_us = sent_ns / NS_PER_US,
                                      .latest_us = received_ns / NS_PER_US + 1,
@@ -124,18 +126,19 @@ void clock_samples_take(struct skv_client *client, const struct clock *clock, ui
     *out = (struct clock_samples){0};
     for (uint32_t shard = 0; shard < shard_count; shard++) {
         struct asked_group *group;
-        if (client__group_use(client, shard, shard_count, &group) != 0) {
+        if (client_group_use(client, shard, shard_count, &group) != 0) {
             continue;
         }
         uint32_t i = 0;
-        while (i < asked_count && asked[i] != group->id) {
+        while (i < asked_count && asked[i] != client_group_id(group)) {
             i++;
         }
         if (i == asked_count) {
-            asked[asked_count++] = group->id;
-            sample_group(client, clock, group, wanted_width_us(&previous, group->id), out);
+            asked[asked_count++] = client_group_id(group);
+            sample_group(client, clock, group, wanted_width_us(&previous, client_group_id(group)),
+                         out);
         }
-        client__group_release(client, group, shard, 0, NULL);
+        client_group_release(client, group, shard, 0, NULL);
     }
     ARRAY_DEINIT(&previous.list);
     free(asked);

@@ -4,6 +4,7 @@
 #define BACKUP_WRITE_CLOCK_SAMPLER_H
 
 #include "backup/files/journal_file.h"
+#include "base/clock.h"
 
 /* Replaces *out, which is zeroed or was filled before. Omits a group that does not answer within a
  * second. While a group's sample is much less precise than its previous one in *out, keeps calling

@@ -4,6 +4,7 @@
 #include "base/assert.h"
 #include "base/threads/semaphore.h"
 #include "base/threads/thread.h"
+#include "client/controller/controller_client.h"
 #include "proto/methods.h"
 #include <inttypes.h>
 #include <stdio.h>
@@ -17,7 +18,7 @@ enum { COUNT_NS_A_BYTE = 100 }; /* 10 MB a second: a count gives way to programs
 
 static struct msg_request_header header_of(const struct moment *moment)
 {
-    return (struct msg_request_header){.cluster_id = moment->client->cluster_id,
+    return (struct msg_request_header){.cluster_id = client_cluster_id(moment->client),
                                        .map_version = moment->map_version};
 }
 
@@ -37,7 +38,7 @@ static int ask(struct moment *moment, struct moment_question *question, const ch
     ASSERT(!question->asked);
     buf_clear(&question->reply);
     question->text[0] = '\0';
-    int error = controller_client_call(moment->group->calls, method, request,
+    int error = controller_client_call(client_group_calls(moment->group), method, request,
                                        clock_now_ns(moment->clock) + moment->timeout_ns,
                                        question_answered, question);
     question->asked = error == 0;
@@ -49,7 +50,7 @@ static int ask(struct moment *moment, struct moment_question *question, const ch
 static void cancel(struct moment *moment, struct moment_question *question)
 {
     if (question->asked) {
-        controller_client_expire(moment->group->calls, question);
+        controller_client_expire(client_group_calls(moment->group), question);
         while (sem_wait(&question->answered) != 0) {
             /* EINTR: a signal */
         }
@@ -71,7 +72,7 @@ int moment_touch(const struct moment *moment, uint64_t timeout_ns)
                                              .moment = moment->index};
     msg_scan_request_encode(&message, &request);
     int error =
-        controller_client_call_wait(moment->group->calls, METHOD_KV_SCAN, &request,
+        controller_client_call_wait(client_group_calls(moment->group), METHOD_KV_SCAN, &request,
                                     clock_now_ns(moment->clock) + timeout_ns, &reply, NULL, 0);
     buf_deinit(&request);
     buf_deinit(&reply);
@@ -111,7 +112,7 @@ static int wait_for(struct moment *moment, struct moment_question *question)
         question->error = ERR_NOT_FOUND;
         (void)snprintf(question->text, sizeof(question->text),
                        "group %" PRIu64 " has left the cluster and does not answer",
-                       moment->group->id);
+                       client_group_id(moment->group));
     }
     question->asked = false;
     if (question->error != 0) {
@@ -149,8 +150,8 @@ static void decline(struct moment *moment, int error)
     bool routed = moment->sums.reply.size > 0 &&
                   msg_admin_response_decode(buf_view(&moment->sums.reply), &refusal) == 0 &&
                   refusal.header.has_route;
-    client__group_release(moment->client, moment->group, moment->shard, error,
-                          routed ? &refusal.header.route : NULL);
+    client_group_release(moment->client, moment->group, moment->shard, error,
+                         routed ? &refusal.header.route : NULL);
     moment->group = NULL;
 }
 
@@ -158,13 +159,13 @@ static int try_open(struct moment *moment, const struct moment_wanted *wanted)
 {
     struct msg_hold_response response;
     int error =
-        client__group_use(moment->client, moment->shard, wanted->shard_count, &moment->group);
+        client_group_use(moment->client, moment->shard, wanted->shard_count, &moment->group);
     if (error != 0) {
         moment->group = NULL;
         (void)snprintf(moment->why, sizeof(moment->why), "no group serves the shard");
         return error;
     }
-    if (wanted->index != 0 && moment->group->id == wanted->group) {
+    if (wanted->index != 0 && client_group_id(moment->group) == wanted->group) {
         moment->index = wanted->index; /* should it not be there any more, reading tells */
         return 0;
     }
@@ -189,7 +190,7 @@ static void init(struct moment *moment, struct skv_client *client,
                  const struct moment_wanted *wanted, uint64_t timeout_ns)
 {
     *moment = (struct moment){.client = client,
-                              .clock = client->clock,
+                              .clock = client_clock(client),
                               .timeout_ns = timeout_ns,
                               .shard = wanted->shard,
                               .range = wanted->range,
@@ -334,7 +335,7 @@ void moment_close(struct moment *moment)
         if (moment->index != 0 && !moment->shared && ask_hold(moment, 0, true) == 0) {
             (void)wait_for(moment, &moment->sums);
         }
-        client__group_release(moment->client, moment->group, moment->shard, 0, NULL);
+        client_group_release(moment->client, moment->group, moment->shard, 0, NULL);
     }
     msg_scan_response_deinit(&moment->rows);
     for (size_t i = 0; i < sizeof(questions) / sizeof(questions[0]); i++) {

@@ -107,10 +107,10 @@ int turns_open_moment(struct turns *turns, const struct turn *turn, struct skv_c
                                          .group = turn->group,
                                          .index = shared_moment(turns, turn)};
     if (wanted.index == 0) {
-        wait_for_turn(turns, turn->group, client->clock);
+        wait_for_turn(turns, turn->group, client_clock(client));
     }
     int error = moment_open(moment, client, &wanted, timeout_ns);
-    if (error == 0 && moment->group->id == turn->group) {
+    if (error == 0 && client_group_id(moment->group) == turn->group) {
         note_held(turns, turn, moment->index);
     }
     return error;

@@ -31,7 +31,7 @@ int client_check_etcd_access(struct skv_client *client, struct msg_etcd_access_r
     uint32_t shard_count = router_shard_count(client->router);
     pthread_mutex_unlock(&client->mutex);
     *shard = *shard < shard_count ? *shard : 0;
-    int error = client__group_use(client, *shard, shard_count, &group);
+    int error = client_group_use(client, *shard, shard_count, &group);
     if (error == 0) {
         char text[SKV_ERROR_TEXT_BYTES];
         struct buf encoded = {0};
@@ -42,7 +42,7 @@ int client_check_etcd_access(struct skv_client *client, struct msg_etcd_access_r
         error = controller_client_call_wait(group->calls, METHOD_KV_ETCD_ACCESS, &encoded,
                                             clock_now_ns(client->clock) + timeout_ms * NS_PER_MS,
                                             &reply, text, sizeof(text));
-        client__group_release(client, group, *shard, error, NULL);
+        client_group_release(client, group, *shard, error, NULL);
         client__pump(client); /* the router may want a newer config */
         error = error != 0 ? error : msg_etcd_access_response_decode(buf_view(&reply), &response);
         buf_append_bytes(verdicts, response.verdicts);

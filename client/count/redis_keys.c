@@ -121,8 +121,8 @@ static void on_reply(void *context, int error, const char *text, struct bytes re
     if (reply.size > 0 && msg_count_response_decode(reply, &response) != 0) {
         error = ERR_PROTOCOL;
     }
-    client__group_release(counting->client, part->group, part->first_shard, error,
-                          response.header.has_route ? &response.header.route : NULL);
+    client_group_release(counting->client, part->group, part->first_shard, error,
+                         response.header.has_route ? &response.header.route : NULL);
     pthread_mutex_lock(&counting->mutex);
     if (error == 0) {
         add_response(part, &response);
@@ -140,12 +140,12 @@ static void ask(struct group_part *part, uint64_t deadline_ns)
 {
     struct counting *counting = part->counting;
     struct skv_client *client = counting->client;
-    if (client__group_use(client, part->first_shard, counting->map->shard_count, &part->group) !=
+    if (client_group_use(client, part->first_shard, counting->map->shard_count, &part->group) !=
         0) {
         return;
     }
     if (part->group->id != part->id) { /* `started_ms` is of another group's clock */
-        client__group_release(client, part->group, part->first_shard, 0, NULL);
+        client_group_release(client, part->group, part->first_shard, 0, NULL);
         return;
     }
     const struct msg_count_request message = {.header.cluster_id = client->cluster_id,

@@ -52,7 +52,7 @@ static int increment(const struct txn_step *step, bool exists, struct buf *value
     error = error != 0 ? error : counter_add(exists ? &before : NULL, delta, &sum);
     buf_clear(value);
     buf_append_bytes(value, counter_format(sum, text));
-    return client__code(error);
+    return client_code(error);
 }
 
 int tx__apply_writes(const struct skv_tx *tx, const struct tx_key *key, const struct bytes *stored,
@@ -123,8 +123,7 @@ int skv_tx_step(struct skv_tx *tx, const struct skv_step *step, size_t step_size
         return code;
     }
     struct txn_step taken;
-    code =
-        step != NULL ? client__code(client__take_steps(step, 1, step_size, &taken)) : SKV_INVALID;
+    code = step != NULL ? client_code(client__take_steps(step, 1, step_size, &taken)) : SKV_INVALID;
     return tx__note(tx, code != SKV_OK ? code : add_step(tx, taken));
 }
 

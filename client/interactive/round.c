@@ -4,7 +4,6 @@
 #include "base/min_max.h"
 #include "client/batching.h"
 #include "client/caller.h"
-#include "client/request_id.h"
 
 enum { RUNNING_MAX = 512, FULL_CLIENT_WAIT_MS = 5 };
 
@@ -70,17 +69,17 @@ static int start_calls(struct skv_tx *tx, uint32_t timeout_ms)
     tx->running_count += count;
     atomic_uint started = 1;
     struct client_caller outer = client_caller_swap((struct client_caller){is_closed, tx});
-    int error = count == 1 ? client__start_once(tx->client, commands, calls->id, round->manner,
-                                                on_result, calls)
-                           : client__start_together(tx->client, commands, NULL, count,
-                                                    round->manner, on_result, contexts, &started);
+    int error = count == 1 ? client_start_once(tx->client, commands, calls->id, round->manner,
+                                               on_result, calls)
+                           : client_start_together(tx->client, commands, NULL, count, round->manner,
+                                                   on_result, contexts, &started);
     (void)client_caller_swap(outer);
     uint32_t started_count = error == 0 ? started : 0;
     tx->references -= count - started_count;
     tx->running_count -= count - started_count;
     round->started_count += started_count;
     free(commands);
-    return client__code(error);
+    return client_code(error);
 }
 
 bool tx__round_is_done(struct skv_tx *tx)

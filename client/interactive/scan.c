@@ -102,7 +102,7 @@ static int open_scanner(struct skv_tx *tx, const struct tx_scan *scan, bool keys
     }
     tx->scanner.checksum = 0;
     tx->scanner.generation = tx->reservation.generation;
-    client__scan_notify(tx->scanner.scan, tx__wake, tx);
+    client_scan_notify(tx->scanner.scan, tx__wake, tx);
     return limit_pages(tx, PAGE_BYTES_MIN);
 }
 
@@ -115,7 +115,7 @@ static int await_page(struct skv_tx *tx, int code)
     bool may_pass =
         code == SKV_TIMEOUT || code == SKV_UNAVAILABLE || code == SKV_BUSY || code == SKV_SLOW_DOWN;
     return may_pass && tx__left_ms(tx) > 0
-               ? tx__wait_until(tx, min_of(client__scan_wake_ns(tx->scanner.scan),
+               ? tx__wait_until(tx, min_of(client_scan_wake_ns(tx->scanner.scan),
                                            tx__now_ns(tx) + RENEWAL_CHECK_MS * NS_PER_MS))
                : code;
 }
@@ -311,7 +311,7 @@ static int range_of(struct skv_tx *tx, const struct skv_scan_options *options,
                     struct tx_range **out)
 {
     struct tx_range range = {0};
-    int code = client__code(scan_range_init(&range.bounds, options, tx->why, sizeof(tx->why)));
+    int code = client_code(scan_range_init(&range.bounds, options, tx->why, sizeof(tx->why)));
     for (size_t i = 0; i < tx->ranges.count && code == SKV_OK; i++) {
         *out = are_equal(&tx->ranges.items[i]->bounds, &range.bounds) ? tx->ranges.items[i] : *out;
     }
@@ -384,7 +384,7 @@ int skv_tx_scan(struct skv_tx *tx, const struct skv_scan_options *options, size_
         return code;
     }
     struct skv_scan_options taken;
-    code = client__code(scan_options_take(options, &taken, tx->why, sizeof(tx->why)));
+    code = client_code(scan_options_take(options, &taken, tx->why, sizeof(tx->why)));
     code = code == SKV_OK && tx->read.phase == READ_IDLE ? request_scan(tx, &taken) : code;
     code = code != SKV_OK ? code : tx__run(tx, tx__read);
     if (code == SKV_OK && tx->read.scan.range != NULL) {

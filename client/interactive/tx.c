@@ -4,8 +4,9 @@
 #include "base/min_max.h"
 #include "base/threads/condition.h"
 #include "client/batching.h"
-#include "client/reason.h"
 #include "client/sized_options.h"
+
+#include <stdio.h>
 
 /* ---- waiting ---- */
 
@@ -81,7 +82,7 @@ int tx__note(struct skv_tx *tx, int code)
             SKV_KEY_BYTES_MAX, SKV_VALUE_BYTES_MAX >> 20, SKV_TX_BYTES_MAX >> 20,
             tx->set_charge != NULL ? " or what the server's --memory allows" : "");
     } else if (tx->why[0] == '\0') {
-        client__reason(tx->client, code, tx->why, sizeof(tx->why));
+        client_reason(tx->client, code, tx->why, sizeof(tx->why));
     }
     return code;
 }

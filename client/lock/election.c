@@ -1,11 +1,12 @@
 /* Leader election: the leader is the holder of a lock, and observers watch the lock's key.
  * Thread: the caller's. */
+#include "client/embedded.h"
 #include "client/lock/lock_clock.h"
 #include "client/lock/record.h"
-#include "client/reason.h"
 #include "client/shardkv.h"
 #include "client/sized_options.h"
 
+#include <stdio.h>
 #include <stdlib.h>
 
 enum { READ_MS_MIN = 1000 }; /* so that an observer with short waits can still read the key */
@@ -105,7 +106,7 @@ int skv_observer_open(struct skv_client *client, const void *name, size_t name_s
         if (code == SKV_INVALID) {
             (void)snprintf(why, why_size, LOCK_OTHER_DATA);
         } else if (code != SKV_OK) {
-            client__reason(client, code, why, why_size);
+            client_reason(client, code, why, why_size);
         }
     }
     if (code != SKV_OK) {

@@ -3,7 +3,6 @@
 
 #include "base/threads/condition.h"
 #include "client/client_internal.h"
-#include "client/reason.h"
 #include "client/sized_options.h"
 
 #include <stdio.h>
@@ -39,7 +38,7 @@ void lock__announce(struct skv_lock *lock)
 void lock__note_problem(struct skv_lock *lock, int code)
 {
     char reason[SKV_ERROR_TEXT_BYTES];
-    client__reason(lock->client, code, reason, sizeof(reason));
+    client_reason(lock->client, code, reason, sizeof(reason));
     const char *text = code == SKV_BUSY      ? "the lock has another holder or an earlier waiter"
                        : code == SKV_INVALID ? LOCK_OTHER_DATA
                        : code == SKV_UNAVAILABLE ? "the cluster did not answer in time"

@@ -56,10 +56,10 @@ static void start(struct lock_request *request, struct bytes key, struct skv_com
     command.key = key.data;
     command.key_size = key.size;
     command.timeout_ms = timeout_ms(request->lock);
-    int error = client__start(request->lock->client, &command, CLIENT_UNLIMITED, on_reply, request);
+    int error = client_start(request->lock->client, &command, CLIENT_UNLIMITED, on_reply, request);
     if (error != 0) {
         on_reply(request,
-                 &(struct skv_result){.outcome = SKV_NOT_DONE, .code = client__code(error)});
+                 &(struct skv_result){.outcome = SKV_NOT_DONE, .code = client_code(error)});
     }
 }
 

@@ -25,7 +25,6 @@
 #include "client/batching.h"
 #include "client/client_internal.h"
 #include "client/range/shard_deletion.h"
-#include "client/reason.h"
 #include "client/sized_options.h"
 #include "proto/transaction.h"
 
@@ -304,8 +303,8 @@ static int send_batch(struct skv_deletion *deletion)
     uint32_t count = plan_batch(deletion, commands, contexts);
     /* One locked key must not delay the rest of its run. */
     uint32_t manner = CLIENT_WAITS | (deletion->sends_runs ? CLIENT_OUT_OF_ORDER : 0);
-    int error = client__start_together(deletion->client, commands, NULL, count, manner, on_reply,
-                                       contexts, &deletion->sent);
+    int error = client_start_together(deletion->client, commands, NULL, count, manner, on_reply,
+                                      contexts, &deletion->sent);
     deletion->sent_keys = 0;
     for (uint32_t i = 0; i < deletion->sent; i++) {
         deletion->sent_keys += deletion->entries[deletion->sent_keys].command_keys;
@@ -318,7 +317,7 @@ static int send_batch(struct skv_deletion *deletion)
     }
     free(contexts);
     free(commands);
-    return client__code(error);
+    return client_code(error);
 }
 
 static bool wait_for_batch(struct skv_deletion *deletion, uint64_t deadline_ns)
@@ -457,10 +456,10 @@ static int step_command(struct skv_deletion *deletion, uint64_t deadline_ns)
         struct skv_command command = shard_deletion_command(&deletion->shard, deletion->timeout_ms);
         entry->deletion = deletion;
         entry->command_keys = 1;
-        int error = client__start_together(deletion->client, &command, NULL, 1, CLIENT_WAITS,
-                                           on_reply, (void *[]){entry}, &deletion->sent);
+        int error = client_start_together(deletion->client, &command, NULL, 1, CLIENT_WAITS,
+                                          on_reply, (void *[]){entry}, &deletion->sent);
         if (error != 0) {
-            return client__code(error);
+            return client_code(error);
         }
     }
     if (!wait_for_batch(deletion, deadline_ns)) {
@@ -724,7 +723,7 @@ int skv_delete_range(struct skv_client *client, const struct skv_deletion_option
         code = skv_deletion_step(deletion, SKV_WAIT_FOREVER, progress);
     }
     if (code != SKV_OK && why != NULL) {
-        client__reason(client, code, why, why_size);
+        client_reason(client, code, why, why_size);
     }
     skv_deletion_close(deletion);
     return code;

@@ -175,8 +175,8 @@ void client_count_copies(struct skv_client *client, uint32_t timeout_ms, struct 
     for (size_t i = 0; i < copies->groups.count; i++) {
         const struct group_copies *group = &copies->groups.items[i];
         if (group->asked != NULL) {
-            client__group_release(client, group->asked, group->shard,
-                                  group->has_answered ? 0 : ERR_UNAVAILABLE, NULL);
+            client_group_release(client, group->asked, group->shard,
+                                 group->has_answered ? 0 : ERR_UNAVAILABLE, NULL);
         }
         count = min_of(count, max_of(group->count, group->voter_count / 2 + 1));
         count_max = min_of(count_max, group->voter_count);

@@ -163,8 +163,8 @@ static void answered(void *context, int error, const char *text, struct bytes re
     }
     bool group_gone = scan->consistent && cluster_snapshot_note_read(scan->client, question->group,
                                                                      question->sent_ns, error);
-    client__group_release(scan->client, question->group, question->shard, error,
-                          routed ? &refusal.header.route : NULL);
+    client_group_release(scan->client, question->group, question->shard, error,
+                         routed ? &refusal.header.route : NULL);
     if (error == ERR_DENIED) {
         pthread_mutex_lock(&scan->client->mutex);
         router_note_denied(scan->client->router, text);
@@ -202,7 +202,7 @@ static int send_request(struct skv_scan *scan, uint32_t lane, struct msg_scan_re
     const struct cluster_snapshot *snapshot = scan->snapshot;
     int error = snapshot != NULL
                     ? cluster_snapshot_group_use(client, snapshot, message.shard, &group)
-                    : client__group_use(client, message.shard, scan->hash_count, &group);
+                    : client_group_use(client, message.shard, scan->hash_count, &group);
     if (error != 0) {
         return error;
     }
@@ -221,7 +221,7 @@ static int send_request(struct skv_scan *scan, uint32_t lane, struct msg_scan_re
                                               answered, question);
     if (error != 0) {
         scan->references--;
-        client__group_release(client, group, message.shard, 0, NULL);
+        client_group_release(client, group, message.shard, 0, NULL);
         free(question);
     }
     buf_deinit(&request);
@@ -322,7 +322,7 @@ static int code_of_failure(int error)
     case ERR_IO:
         return SKV_UNAVAILABLE;
     default:
-        return client__code(error);
+        return client_code(error);
     }
 }
 
@@ -336,7 +336,7 @@ static uint64_t next_retry_ns(const struct skv_scan *scan)
     return asks && may_fetch(scan) ? scan_merge_wake_ns(scan->merge) : UINT64_MAX;
 }
 
-uint64_t client__scan_wake_ns(struct skv_scan *scan)
+uint64_t client_scan_wake_ns(struct skv_scan *scan)
 {
     pthread_mutex_lock(&scan->mutex);
     uint64_t wake_ns = next_retry_ns(scan);
@@ -344,7 +344,7 @@ uint64_t client__scan_wake_ns(struct skv_scan *scan)
     return wake_ns;
 }
 
-void client__scan_notify(struct skv_scan *scan, void (*notify)(void *context), void *context)
+void client_scan_notify(struct skv_scan *scan, void (*notify)(void *context), void *context)
 {
     pthread_mutex_lock(&scan->mutex);
     scan->notify = notify;
@@ -493,7 +493,7 @@ static int open_scan(struct skv_client *client, const struct skv_scan_options *g
     if (error != 0) {
         scan_range_deinit(&scan->range);
         free(scan);
-        return client__code(error);
+        return client_code(error);
     }
     ASSERT(pthread_mutex_init(&scan->mutex, NULL) == 0);
     condition_init(&scan->changed);
@@ -508,7 +508,7 @@ static int open_scan(struct skv_client *client, const struct skv_scan_options *g
     if (scan->consistent && (error = start_pin(scan)) != 0) {
         (void)snprintf(why, why_size, "cannot start a thread for the scan's snapshot");
         skv_scan_close(scan);
-        return client__code(error);
+        return client_code(error);
     }
     *out = scan;
     return 0;
@@ -538,14 +538,14 @@ int scan_open_pinned(struct skv_client *client, const struct cluster_snapshot *s
     return code;
 }
 
-int client__scan_shard(struct skv_client *client, uint32_t shard,
-                       const struct skv_scan_options *options, struct skv_scan **out, char *why,
-                       size_t why_size)
+int client_scan_shard(struct skv_client *client, uint32_t shard,
+                      const struct skv_scan_options *options, struct skv_scan **out, char *why,
+                      size_t why_size)
 {
     return open_scan(client, options, shard, out, why, why_size);
 }
 
-int client__scan_error(struct skv_scan *scan, char *text, size_t text_size)
+int client_scan_error(struct skv_scan *scan, char *text, size_t text_size)
 {
     pthread_mutex_lock(&scan->mutex);
     int error = scan->last_error;

@@ -34,7 +34,7 @@ static int open_resolved(const struct skv_options *options, const struct skv_log
                                        .cluster = options->cluster,
                                        .files = files_of(options, login)};
     int error = client_settings_resolve(&settings, why, why_size);
-    return error != 0 ? client__code(error) : client__open(options, &settings, out, why, why_size);
+    return error != 0 ? client_code(error) : client__open(options, &settings, out, why, why_size);
 }
 
 int client_open_exact(const struct skv_options *options, const struct skv_login *login,

@@ -19,8 +19,9 @@
 #define CLIENT_CLUSTER_SNAPSHOT_H
 
 #include "base/containers/array.h"
-#include "client/client_internal.h"
+#include "client/embedded.h"
 #include "proto/access.h"
+#include "proto/ranges/shard_map.h"
 
 #include <semaphore.h>
 
@@ -93,7 +94,7 @@ void cluster_snapshot_keep(struct skv_client *client, const struct cluster_snaps
 void cluster_snapshot_free(struct cluster_snapshot *snapshot);
 
 /* The group that holds the view of `shard`, wherever the shard is served now; gives a use of it,
- * for client__group_release. Does not block. Needs only `shards` and `groups`, so it also works
+ * for client_group_release. Does not block. Needs only `shards` and `groups`, so it also works
  * with a snapshot that another process took and passed on. */
 int cluster_snapshot_group_use(struct skv_client *client, const struct cluster_snapshot *snapshot,
                                uint32_t shard, struct asked_group **out) MUST_USE;

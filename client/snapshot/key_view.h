@@ -6,8 +6,9 @@
 #ifndef CLIENT_KEY_VIEW_H
 #define CLIENT_KEY_VIEW_H
 
-#include "client/client_internal.h"
+#include "client/embedded.h"
 
+struct cluster_snapshot;
 struct key_view;
 
 struct key_view_options {

@@ -130,7 +130,7 @@ static int read_together(struct skv_client *client, struct snapshot_wanted *want
 {
     char why[SKV_ERROR_TEXT_BYTES];
     if (wanted->key_count > SNAPSHOT_REQUEST_KEYS_MAX) {
-        return client__code(read_views(client, wanted));
+        return client_code(read_views(client, wanted));
     }
     for (int round = 0; round < GET_ROUNDS && !has_large_values(wanted); round++) {
         struct read_overlap overlap = {0};
@@ -145,22 +145,22 @@ static int read_together(struct skv_client *client, struct snapshot_wanted *want
     if (has_large_values(wanted)) {
         int error = read_views(client, wanted);
         if (error != ERR_UNSUPPORTED) {
-            return client__code(error);
+            return client_code(error);
         }
     }
     struct snapshot_taken taken;
     int error = snapshot__take(client, wanted, &taken, why, sizeof(why));
-    return error == ERR_UNSUPPORTED ? confirm_by_txn(client, wanted) : client__code(error);
+    return error == ERR_UNSUPPORTED ? confirm_by_txn(client, wanted) : client_code(error);
 }
 
 int skv_snapshot(struct skv_client *client, const struct skv_key *keys, size_t count,
                  uint32_t timeout_ms, struct skv_result *results)
 {
-    return client__snapshot(client, keys, count, timeout_ms, results, SIZE_MAX);
+    return client_snapshot(client, keys, count, timeout_ms, results, SIZE_MAX);
 }
 
-int client__snapshot(struct skv_client *client, const struct skv_key *keys, size_t count,
-                     uint32_t timeout_ms, struct skv_result *results, size_t bytes_max)
+int client_snapshot(struct skv_client *client, const struct skv_key *keys, size_t count,
+                    uint32_t timeout_ms, struct skv_result *results, size_t bytes_max)
 {
     for (size_t i = 0; i < count; i++) {
         results[i] = (struct skv_result){.outcome = SKV_DONE, .code = SKV_NOT_FOUND};

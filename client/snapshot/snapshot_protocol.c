@@ -172,7 +172,7 @@ struct snapshot_part *snapshot__call_all(struct snapshot_part *parts, size_t cou
 void snapshot__part_deinit(struct skv_client *client, struct snapshot_part *part)
 {
     bool wants_map = part->error == ERR_SHARD_RANGE || part->has_newer_map;
-    client__group_release(client, part->group, 0, wants_map ? ERR_SHARD_RANGE : 0, NULL);
+    client_group_release(client, part->group, 0, wants_map ? ERR_SHARD_RANGE : 0, NULL);
     msg_snapshot_request_deinit(&part->request);
     msg_snapshot_response_deinit(&part->response);
     free(part->key_indexes.items);
@@ -255,7 +255,7 @@ static bool place_shard(struct run *run, struct asked_shard *asked)
 {
     uint32_t shard = asked->shard;
     struct asked_group *group;
-    run->error = client__group_use(run->client, shard, run->shards.map->shard_count, &group);
+    run->error = client_group_use(run->client, shard, run->shards.map->shard_count, &group);
     if (run->error != 0) {
         (void)snprintf(run->why, sizeof(run->why),
                        "shard %u is not assigned to a group; add one with 'shardctl join'", shard);
@@ -268,7 +268,7 @@ static bool place_shard(struct run *run, struct asked_shard *asked)
     if (index == run->parts.count) {
         ARRAY_PUSH(&run->parts, (struct snapshot_part){.group = group});
     } else {
-        client__group_release(run->client, group, shard, 0, NULL);
+        client_group_release(run->client, group, shard, 0, NULL);
     }
     asked->part = index + 1;
     return true;

@@ -1,5 +1,4 @@
-/* Ends a write with a request ID without executing it (client/request_id.h). */
-#include "client/request_id.h"
+/* Ends a write with a request ID without executing it (client/embedded.h). */
 
 #include "client/batching.h"
 #include "client/client_internal.h"
@@ -23,8 +22,8 @@ static int find_home(struct skv_client *client, struct bytes packed, struct byte
     return error;
 }
 
-int client__start_fence(struct skv_client *client, const struct skv_command *command,
-                        struct request_id id, skv_done_fn done, void *context)
+int client_start_fence(struct skv_client *client, const struct skv_command *command,
+                       struct request_id id, skv_done_fn done, void *context)
 {
     struct bytes home = bytes_of(command->key, command->key_size);
     uint64_t fingerprint = 0;
@@ -43,7 +42,7 @@ int client__start_fence(struct skv_client *client, const struct skv_command *com
     const struct request_tag tag = request_tag_of(id, fingerprint);
     const struct request_tag *tags[] = {&tag};
     atomic_uint started;
-    int error = client__start_together(client, &resolve, tags, 1, 0, done, &context, &started);
+    int error = client_start_together(client, &resolve, tags, 1, 0, done, &context, &started);
     buf_deinit(&value);
     return error;
 }

@@ -18,7 +18,6 @@
 
 #include "base/mutant.h"
 #include "base/rng.h"
-#include "client/request_id.h"
 #include "client/transaction/txn_keys.h"
 #include "proto/access.h"
 #include "proto/transaction.h"
@@ -151,11 +150,11 @@ static void fall_back(struct attempt *attempt, const struct skv_result *result)
     int error = update_timeout(attempt);
     if (error == 0) {
         error =
-            client__start_once(client, &attempt->command, attempt->id,
-                               attempt->manner | CLIENT_TWO_PHASE, attempt->done, attempt->context);
+            client_start_once(client, &attempt->command, attempt->id,
+                              attempt->manner | CLIENT_TWO_PHASE, attempt->done, attempt->context);
     }
     if (error != 0) {
-        fail(attempt, result->code == SKV_NO_SPACE ? SKV_NO_SPACE : client__code(error));
+        fail(attempt, result->code == SKV_NO_SPACE ? SKV_NO_SPACE : client_code(error));
     } else {
         free(attempt);
     }
@@ -190,8 +189,8 @@ static int send_txn(struct attempt *attempt, uint32_t manner)
     command.key_size = attempt->home.size;
     atomic_uint started = 0;
     manner |= CLIENT_GROUP_TXN | (attempt->as_parts ? CLIENT_AS_PARTS : 0U);
-    return client__start_together(attempt->client, &command, tags, 1, manner, on_result,
-                                  (void *[]){attempt}, &started);
+    return client_start_together(attempt->client, &command, tags, 1, manner, on_result,
+                                 (void *[]){attempt}, &started);
 }
 
 static void on_probe(void *context, const struct skv_result *result)
@@ -211,7 +210,7 @@ static void on_probe(void *context, const struct skv_result *result)
     int error = update_timeout(attempt);
     error = error != 0 ? error : send_txn(attempt, attempt->manner);
     if (error != 0) {
-        fail(attempt, client__code(error));
+        fail(attempt, client_code(error));
     }
 }
 
@@ -224,9 +223,8 @@ static int send_probe(struct attempt *attempt, uint32_t manner)
     const struct skv_command command =
         client__part_command(attempt->home, buf_view(&value), attempt->command.timeout_ms);
     atomic_uint started = 0;
-    int error =
-        client__start_together(attempt->client, &command, NULL, 1, manner | CLIENT_OVERDRAFT,
-                               on_probe, (void *[]){attempt}, &started);
+    int error = client_start_together(attempt->client, &command, NULL, 1, manner | CLIENT_OVERDRAFT,
+                                      on_probe, (void *[]){attempt}, &started);
     buf_deinit(&value);
     return error;
 }
@@ -281,13 +279,13 @@ int client__try_group_txn(struct skv_client *client, const struct skv_command *c
     return may_try ? start(&fields, manner) : ERR_NOT_FOUND;
 }
 
-int client__start_group_txn(struct skv_client *client, const struct skv_command *command,
-                            uint32_t manner, skv_done_fn done, void *context)
+int client_start_group_txn(struct skv_client *client, const struct skv_command *command,
+                           uint32_t manner, skv_done_fn done, void *context)
 {
     struct attempt fields = {
         .client = client, .command = *command, .done = done, .context = context};
     int error = start(&fields, manner);
     return error != ERR_NOT_FOUND
                ? error
-               : client__start(client, command, manner | CLIENT_TWO_PHASE, done, context);
+               : client_start(client, command, manner | CLIENT_TWO_PHASE, done, context);
 }

@@ -192,7 +192,7 @@ static void renew_if_due(struct large_txn *txn)
     struct buf value = {0};
     txn_part_put(&value, &(struct txn_part){.verb = TXN_RENEW, .large = true, .id = txn->id});
     struct skv_command command = command_of(buf_view(&txn->home), &value, END_TIMEOUT_MS);
-    if (client__start(txn->client, &command, CLIENT_WAITS, renewed, txn) != 0) {
+    if (client_start(txn->client, &command, CLIENT_WAITS, renewed, txn) != 0) {
         renewed(txn, NULL);
     }
     buf_deinit(&value);
@@ -261,13 +261,13 @@ static uint32_t run_round(struct large_txn *txn, uint32_t manner)
     txn->answered = 0;
     for (uint32_t at = 0; at < count;) {
         atomic_uint started = 0;
-        int error = client__start_together(txn->client, &txn->commands[at], &txn->tags[at],
-                                           count - at, manner | txn->manner | CLIENT_WAITS,
-                                           answered, &contexts[at], &started);
+        int error = client_start_together(txn->client, &txn->commands[at], &txn->tags[at],
+                                          count - at, manner | txn->manner | CLIENT_WAITS, answered,
+                                          &contexts[at], &started);
         at += started;
         for (; error != 0 && at < count; at++) {
             answered(&txn->calls[at],
-                     &(struct skv_result){.outcome = SKV_NOT_DONE, .code = client__code(error)});
+                     &(struct skv_result){.outcome = SKV_NOT_DONE, .code = client_code(error)});
         }
     }
     for (uint32_t i = 0; i < count; i++) {
@@ -789,7 +789,7 @@ int client_start_large_txn(struct skv_client *client, const struct txn_step *ste
     struct large_txn *txn = NULL;
     int error = txn_create(client, &txn);
     if (error != 0) {
-        return client__code(error);
+        return client_code(error);
     }
     txn->done = done;
     txn->context = context;
@@ -798,5 +798,5 @@ int client_start_large_txn(struct skv_client *client, const struct txn_step *ste
     txn->step_count = count;
     txn->borrows_steps = true;
     txn->manner = manner;
-    return client__code(launch(txn));
+    return client_code(launch(txn));
 }

@@ -1,7 +1,7 @@
 /* See overdraft.h. The callbacks of one window of gets share `left`; the last one continues. */
 #include "client/transaction/overdraft.h"
 
-#include "client/request_id.h"
+#include "client/client_internal.h"
 #include "client/transaction/txn_start.h"
 #include "proto/access.h"
 #include "proto/counter.h"
@@ -64,8 +64,8 @@ static int read_window(struct retry *retry, uint32_t timeout_ms)
         retry->lookups[count] = (struct lookup){retry, key.size};
         contexts[count] = &retry->lookups[count];
     }
-    return client__start_together(retry->txn.client, gets, NULL, count, 0, on_row, contexts,
-                                  &retry->left);
+    return client_start_together(retry->txn.client, gets, NULL, count, 0, on_row, contexts,
+                                 &retry->left);
 }
 
 static void advance(struct retry *retry)
@@ -83,8 +83,8 @@ static void advance(struct retry *retry)
                                                 .value = retry->packed.data,
                                                 .value_size = retry->packed.size,
                                                 .timeout_ms = left_ms};
-            error = client__start_once(txn->client, &command, txn->request, CLIENT_OVERDRAFT,
-                                       finish, retry);
+            error = client_start_once(txn->client, &command, txn->request, CLIENT_OVERDRAFT, finish,
+                                      retry);
         } else if (retry->next < retry->count) {
             error = read_window(retry, left_ms);
         }

@@ -1,7 +1,6 @@
 /* Transactions of the public header: checked and packed, and then passed to txn_start.c. */
 #include "client/client_internal.h"
 
-#include "client/request_id.h"
 #include "proto/operations.h"
 #include "proto/transaction.h"
 
@@ -141,7 +140,7 @@ static int run_txn(struct skv_client *client, const struct skv_step *steps, size
     if (error == 0) {
         (void)client__run_once(client, &command, id, result);
     } else {
-        *result = (struct skv_result){.outcome = SKV_NOT_DONE, .code = client__code(error)};
+        *result = (struct skv_result){.outcome = SKV_NOT_DONE, .code = client_code(error)};
     }
     buf_deinit(&packed);
     return result->code;
@@ -166,8 +165,8 @@ int skv_start_once(struct skv_client *client, const struct skv_command *command,
 {
     struct request_id id;
     int error = hash_request_id(command, bytes_of(request_id, request_id_size), &id);
-    return client__code(error != 0 ? error
-                                   : client__start_once(client, command, id, 0, done, context));
+    return client_code(error != 0 ? error
+                                  : client_start_once(client, command, id, 0, done, context));
 }
 
 int skv_txn_start(struct skv_client *client, const struct skv_step *steps, size_t count,
@@ -176,7 +175,7 @@ int skv_txn_start(struct skv_client *client, const struct skv_step *steps, size_
     struct buf packed = {0};
     struct skv_command command;
     int error = make_command(steps, count, step_size, timeout_ms, &packed, &command);
-    error = error != 0 ? error : client__start(client, &command, 0, done, context);
+    error = error != 0 ? error : client_start(client, &command, 0, done, context);
     buf_deinit(&packed);
-    return client__code(error);
+    return client_code(error);
 }

@@ -360,8 +360,8 @@ static int send(struct part *part, const struct txn_part *packed, uint32_t timeo
     const struct request_tag *tag = tag_of(part, packed->verb);
     void *context = part;
     atomic_uint started;
-    int error = client__start_together(part->across->client, &command, &tag, 1, manner, done,
-                                       &context, &started);
+    int error = client_start_together(part->across->client, &command, &tag, 1, manner, done,
+                                      &context, &started);
     buf_deinit(&value);
     return error;
 }
@@ -380,7 +380,7 @@ static int send_end(struct part *part, enum txn_verb verb, uint32_t timeout_ms, 
 /* One that could not even be started. */
 static struct skv_result not_started(int error)
 {
-    return (struct skv_result){.outcome = SKV_NOT_DONE, .code = client__code(error)};
+    return (struct skv_result){.outcome = SKV_NOT_DONE, .code = client_code(error)};
 }
 
 /* ---- the end ---- */
@@ -720,8 +720,8 @@ static int ask(struct txn_across *across, uint32_t manner)
         tags[count] = tag_of(part, part->asked);
         parts[count++] = part;
     }
-    int error = client__start_together(across->client, commands, tags, count,
-                                       manner | across->manner, answered, parts, &across->left);
+    int error = client_start_together(across->client, commands, tags, count,
+                                      manner | across->manner, answered, parts, &across->left);
     for (uint32_t i = 0; i < count; i++) {
         buf_deinit(&values[i]);
     }

@@ -3,7 +3,7 @@
 #include "client/transaction/txn_start.h"
 
 #include "client/batching.h"
-#include "client/request_id.h"
+#include "client/client_internal.h"
 #include "proto/transaction.h"
 
 #include <stdlib.h>
@@ -23,8 +23,8 @@ static void on_single(void *context, const struct skv_result *result)
 static int start_single(const struct ended_txn *txn, const struct skv_command *command)
 {
     struct ended_txn *single = mem_dup(txn, sizeof(*txn));
-    int error = client__start_once(txn->client, command, txn->request,
-                                   txn->manner | CLIENT_ONE_COMMAND, on_single, single);
+    int error = client_start_once(txn->client, command, txn->request,
+                                  txn->manner | CLIENT_ONE_COMMAND, on_single, single);
     if (error != 0) {
         free(single);
     }
@@ -80,12 +80,12 @@ static void start_again(const struct ended_txn *txn, struct bytes packed)
             .value_size = packed.size,
             .timeout_ms = (uint32_t)((txn->deadline_ns - now_ns) / NS_PER_MS)};
         uint32_t manner = txn->manner & ~(uint32_t)(CLIENT_WAITS | CLIENT_DEFERS);
-        error = client__start_once(txn->client, &command, txn->request, manner | CLIENT_UNLIMITED,
-                                   txn->done, txn->context);
+        error = client_start_once(txn->client, &command, txn->request, manner | CLIENT_UNLIMITED,
+                                  txn->done, txn->context);
     }
     if (error != 0) {
         txn->done(txn->context,
-                  &(struct skv_result){.outcome = SKV_NOT_DONE, .code = client__code(error)});
+                  &(struct skv_result){.outcome = SKV_NOT_DONE, .code = client_code(error)});
     }
 }
 

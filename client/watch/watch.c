@@ -278,7 +278,7 @@ static int start(struct skv_client *client, const struct skv_watch_options *give
     error = error != 0 ? error : start_at(watch, &options, why, why_size);
     if (error != 0) {
         skv_watch_close(watch);
-        return client__code(error);
+        return client_code(error);
     }
     *out = watch;
     return 0;
@@ -307,7 +307,7 @@ static int start_and_wait(struct skv_client *client, const struct skv_watch_opti
     pthread_mutex_unlock(&watch->room->mutex);
     if (error != 0) {
         skv_watch_close(watch);
-        return client__code(error);
+        return client_code(error);
     }
     *out = watch;
     return 0;
@@ -341,7 +341,7 @@ int watch_connection_state(struct skv_watch *watch, char *why, size_t why_size)
         error = part->begun || part->held || !part->active ? 0 : ERR_UNAVAILABLE;
     }
     pthread_mutex_unlock(&watch->room->mutex);
-    return client__code(error);
+    return client_code(error);
 }
 
 void watch_report_opening(struct skv_watch *watch)
@@ -365,12 +365,12 @@ uint64_t watch_position(struct skv_watch *watch)
 
 bool watch_change_is_transactional(const struct skv_watch *watch)
 {
-    return watch_given(watch)->txn != CHANGE_TXN_NONE;
+    return watch_last_origin(watch).txn != CHANGE_TXN_NONE;
 }
 
 uint64_t watch_change_txn(const struct skv_watch *watch)
 {
-    return watch_given(watch)->txn;
+    return watch_last_origin(watch).txn;
 }
 
 size_t watch_next_bytes(struct skv_watch *watch)
@@ -401,7 +401,7 @@ static void take_first(struct skv_watch *watch)
 static int code_of_silence(const struct skv_watch *watch)
 {
     if (watch->refusal != 0) {
-        return client__code(watch->refusal);
+        return client_code(watch->refusal);
     }
     for (uint32_t i = 0; i < watch->parts.count; i++) {
         if (watch->parts.items[i]->active && !watch->parts.items[i]->begun) {

@@ -17,6 +17,7 @@
 #define CLIENT_WATCH_INTERNAL_H
 
 #include "client/client_internal.h"
+#include "client/watch/watch_journal.h"
 #include "client/watch/watch_memory.h"
 #include "client/watch/watch_spans.h"
 #include "proto/ranges/change_marker.h"
@@ -294,25 +295,6 @@ void watch__rest(struct watch_room *room);
 void watch__set_timer(struct watch_room *room, uint64_t wake_ns);
 void watch__timer_fired(void *context);
 uint64_t watch__backoff_ns(uint32_t failures);
-
-/* ---- watch_places.c: without the mutex ---- */
-/* Where a watch of all keys stands in a shard: as its token says it, for who keeps it in another way. */
-struct watch_place {
-    uint64_t after; /* the program was given everything up to this one */
-    uint64_t group; /* that told it; 0: none */
-};
-/* Sends its places to the leaders, if they have changed. Large transactions then wait while this watch lags. Call it
- * about ten times a second, and for only one watch of a client. `reader_id`: see WatchKeysRequest. */
-void watch_report_progress(struct skv_watch *watch, uint64_t reader_id);
-/* What was acknowledged by this moment is not behind the places at which the watch began; unix time, of the group whose
- * clock is the last. 0: a server did not say. */
-uint64_t watch_begun_ms(struct skv_watch *watch);
-/* Whether a transaction was prepared in some shard when the watch began. If so, it may be an exception to the above. */
-bool watch_begun_with_prepared(struct skv_watch *watch);
-/* The last change given, which may be one that says that some are lost. Valid until the next one. */
-const struct taken_change *watch_given(const struct skv_watch *watch);
-/* The token of a watch of all keys that stands there; replaces *out. */
-void watch_token_of(const struct watch_place *places, uint32_t shard_count, struct buf *out);
 
 /* ---- watch_token.c ---- */
 /* Replaces *out. */

@@ -1,5 +1,5 @@
 /* Where a watch of all keys stands, shard by shard: for those who write every change down (shardctl/backup/follow.c).
- * See watch_internal.h. Thread: any, without the mutex. */
+ * See watch_journal.h. Thread: any, without the mutex. */
 #include "client/watch/watch_internal.h"
 #include "client/watch/watch_journal.h"
 
@@ -82,10 +82,15 @@ bool watch_begun_with_prepared(struct skv_watch *watch)
     return found;
 }
 
-const struct taken_change *watch_given(const struct skv_watch *watch)
+struct change_origin watch_last_origin(const struct skv_watch *watch)
 {
-    ASSERT(watch->given != NULL);
-    return watch->given;
+    const struct taken_change *given = watch->given;
+    ASSERT(given != NULL);
+    return (struct change_origin){.shard = given->part->shard,
+                                  .group = given->group,
+                                  .txn = given->txn,
+                                  .locked_ms = given->locked_ms,
+                                  .stamp = given->stamp};
 }
 
 void watch_token_of(const struct watch_place *places, uint32_t shard_count, struct buf *out)

@@ -5,7 +5,6 @@
 #include "base/crc32c.h"
 #include "base/rpc/delegate.h"
 #include "base/threads/ticker.h"
-#include "client/client_internal.h"
 #include "client/embedded.h"
 #include "proto/shard_hash.h"
 #include "server/api/memory.h"
@@ -294,7 +293,7 @@ struct api_client *api_clients_for_call(struct api_clients *clients, struct rpc_
     int error = check_cluster(clients, rpc_call_metadata(call, CLUSTER_KEY));
     error = error != 0 ? error : api_clients_acquire(clients, caller, &client);
     if (error != 0) {
-        api_call_fail(call, client__code(error), SKV_NOT_DONE, refusal_text(error));
+        api_call_fail(call, client_code(error), SKV_NOT_DONE, refusal_text(error));
     }
     return client;
 }
@@ -306,7 +305,7 @@ struct api_client *api_clients_for_stream(struct api_clients *clients, struct rp
     int error = check_cluster(clients, rpc_stream_metadata(stream, CLUSTER_KEY));
     error = error != 0 ? error : api_clients_acquire(clients, caller, &client);
     if (error != 0) {
-        api_stream_fail(stream, client__code(error), SKV_NOT_DONE, refusal_text(error));
+        api_stream_fail(stream, client_code(error), SKV_NOT_DONE, refusal_text(error));
     }
     return client;
 }

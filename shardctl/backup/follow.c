@@ -228,13 +228,15 @@ static uint64_t wall_ms(const struct follower *follower)
 
 /* By this machine's clock, if a sample relates the change's term to it. Otherwise by the leader's clock, whose error is
  * limited: the change was made after the last mark and before now. */
-static uint64_t time_of(const struct follower *follower, const struct taken_change *change)
+static uint64_t time_of(const struct follower *follower, const struct change_origin *origin,
+                        uint64_t leader_ms)
 {
     const struct clock_sample *sample =
-        clock_samples_find(&follower->clocks, change->group, change->stamp.term);
+        clock_samples_find(&follower->clocks, origin->group, origin->stamp.term);
     uint64_t time_ms =
-        sample != NULL ? (sample->earliest_us + change->stamp.time_us - sample->stamp.time_us) / 1000
-                       : change->time_ms;
+        sample != NULL
+            ? (sample->earliest_us + origin->stamp.time_us - sample->stamp.time_us) / 1000
+            : leader_ms;
     uint64_t now_ms = wall_ms(follower);
     time_ms = time_ms > follower->now.whole_ms ? time_ms : follower->now.whole_ms;
     return time_ms < now_ms ? time_ms : now_ms;
@@ -274,8 +276,8 @@ static void take_marker(struct follower *follower, uint32_t shard, const struct 
 
 static void take_change(struct follower *follower, const struct skv_change *change)
 {
-    const struct taken_change *given = watch_given(follower->watch);
-    uint32_t shard = given->part->shard;
+    const struct change_origin origin = watch_last_origin(follower->watch);
+    uint32_t shard = origin.shard;
     add_shards(follower, shard + 1);
     enum journal_kind kind = (enum journal_kind)change->kind;
     struct bytes key = bytes_of(change->key, change->key_size);
@@ -301,19 +303,20 @@ static void take_change(struct follower *follower, const struct skv_change *chan
     if (follower->writer.sink == NULL) {
         open_file(follower);
     }
-    uint64_t txn = given->txn <= CHANGE_TXN_MAX ? given->txn : CHANGE_TXN_UNKNOWN;
-    journal_writer_put(&follower->writer,
-                       &(struct journal_item){.kind = kind,
-                                              .shard = shard,
-                                              .number = change->version,
-                                              .txn = txn,
-                                              .locked_ms = given->locked_ms,
-                                              .group = given->group,
-                                              .stamp = given->stamp,
-                                              .time_ms = time_of(follower, given),
-                                              .ttl_ms = change->ttl_ms,
-                                              .key = key,
-                                              .value = value});
+    uint64_t txn = origin.txn <= CHANGE_TXN_MAX ? origin.txn : CHANGE_TXN_UNKNOWN;
+    journal_writer_put(
+        &follower->writer,
+        &(struct journal_item){.kind = kind,
+                               .shard = shard,
+                               .number = change->version,
+                               .txn = txn,
+                               .locked_ms = origin.locked_ms,
+                               .group = origin.group,
+                               .stamp = origin.stamp,
+                               .time_ms = time_of(follower, &origin, change->time_ms),
+                               .ttl_ms = change->ttl_ms,
+                               .key = key,
+                               .value = value});
     place->after = change->version;
     follower->changes++;
     atomic_fetch_add(&follower->item_count, 1);

@@ -169,7 +169,8 @@ static uint64_t time_of(const struct taker *taker, const struct moment *moment)
     uint64_t time_ms = moment->held_ms;
     for (uint32_t i = 0; i < taker->manifest.shard_count && time_ms == 0; i++) {
         const struct manifest_shard *shard = &taker->manifest.shards[i];
-        bool same = shard->group == moment->group->id && shard->moment == moment->index;
+        bool same =
+            shard->group == client_group_id(moment->group) && shard->moment == moment->index;
         time_ms = same ? shard->time_ms : 0;
     }
     return time_ms;
@@ -219,7 +220,7 @@ static int close_file(struct taker *taker, struct lane *lane, bool complete)
                                 .sums = copy->sums,
                                 .stored = copy->writer.sums,
                                 .changes = copy->writer.id.changes,
-                                .group = moment->group->id,
+                                .group = client_group_id(moment->group),
                                 .moment = moment->index,
                                 .time_ms = time_of(taker, moment)};
     return written ? CTL_DONE : fail_write(taker, moment->shard, copy->writer.why);
@@ -338,7 +339,7 @@ static int reuse_file(struct taker *taker, const struct turn *turn)
         drop_moment(moment);
         return code;
     }
-    shard->group = moment->group->id;
+    shard->group = client_group_id(moment->group);
     shard->moment = moment->index;
     shard->time_ms = moment->held_ms;
     taker->rows += shard->sums.rows;

@@ -1,7 +1,8 @@
 /* See shard_floor.h. */
 #include "shardctl/cluster/shard_floor.h"
 
-#include "client/client_internal.h"
+#include "client/controller/controller_client.h"
+#include "client/embedded.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "proto/version_floor.h"
@@ -19,24 +20,25 @@ static int ask_group(const struct floor_target *target, uint32_t shard, uint64_t
     struct skv_client *client = target->client;
     struct asked_group *group;
     text[0] = '\0';
-    int error = client__group_use(client, shard, target->shard_count, &group);
+    int error = client_group_use(client, shard, target->shard_count, &group);
     if (error != 0) {
         return error;
     }
     struct buf request = {0};
     struct buf reply = {0};
     struct msg_fill_response response = {0};
-    msg_fill_request_encode(&(struct msg_fill_request){.header = {.cluster_id = client->cluster_id},
-                                                       .shard = shard,
-                                                       .version_floor = floor},
-                            &request);
-    error = controller_client_call_wait(group->calls, METHOD_KV_FILL, &request,
-                                        clock_now_ns(client->clock) + ATTEMPT_NS, &reply, text,
-                                        RPC_ERROR_TEXT_BYTES_MAX);
+    msg_fill_request_encode(
+        &(struct msg_fill_request){.header = {.cluster_id = client_cluster_id(client)},
+                                   .shard = shard,
+                                   .version_floor = floor},
+        &request);
+    error = controller_client_call_wait(client_group_calls(group), METHOD_KV_FILL, &request,
+                                        clock_now_ns(client_clock(client)) + ATTEMPT_NS, &reply,
+                                        text, RPC_ERROR_TEXT_BYTES_MAX);
     bool routed =
         msg_fill_response_decode(buf_view(&reply), &response) == 0 && response.header.has_route;
-    client__group_release(client, group, shard, error, routed ? &response.header.route : NULL);
-    client__pump(client); /* the router may want a newer config */
+    client_group_release(client, group, shard, error, routed ? &response.header.route : NULL);
+    client_flush(client); /* the router may want a newer config */
     buf_deinit(&request);
     buf_deinit(&reply);
     return error;

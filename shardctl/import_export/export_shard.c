@@ -139,7 +139,7 @@ static int fail_scan(struct exporter *exporter, uint32_t shard, struct skv_scan 
 {
     struct ctl *ctl = exporter->ctl;
     char text[RPC_ERROR_TEXT_BYTES_MAX];
-    int error = client__scan_error(scan, text, sizeof(text));
+    int error = client_scan_error(scan, text, sizeof(text));
     progress_end(&exporter->progress);
     if (error == ERR_UNAVAILABLE && ctl_tell_no_owner(ctl, NULL)) {
         return CTL_UNREACHABLE;
@@ -159,10 +159,9 @@ static int scan_rest(struct exporter *exporter, uint32_t shard, struct bytes pre
     struct skv_scan *scan;
     const struct skv_row *row;
     char why[SKV_ERROR_TEXT_BYTES];
-    int error =
-        is_ordered_part(exporter, shard)
-            ? skv_scan_open(exporter->client, &options, &scan, why, sizeof(why))
-            : client__scan_shard(exporter->client, shard, &options, &scan, why, sizeof(why));
+    int error = is_ordered_part(exporter, shard)
+                    ? skv_scan_open(exporter->client, &options, &scan, why, sizeof(why))
+                    : client_scan_shard(exporter->client, shard, &options, &scan, why, sizeof(why));
     if (error != SKV_OK) {
         return ctl_usage(exporter->ctl, "%s", why);
     }

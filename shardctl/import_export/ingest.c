@@ -3,7 +3,7 @@
 #include "shardctl/import_export/ingest.h"
 
 #include "backup/restore/spread.h"
-#include "client/client_internal.h"
+#include "client/embedded.h"
 
 #include <stdlib.h>
 
@@ -128,9 +128,9 @@ static uint64_t *find_owners(const struct ingest_options *options)
     uint64_t *owners = mem_calloc(options->map->shard_count, sizeof(*owners));
     for (uint32_t shard = 0; shard < options->map->shard_count; shard++) {
         struct asked_group *group = NULL;
-        if (client__group_use(options->client, shard, options->map->shard_count, &group) == 0) {
-            owners[shard] = group->id;
-            client__group_release(options->client, group, shard, 0, NULL);
+        if (client_group_use(options->client, shard, options->map->shard_count, &group) == 0) {
+            owners[shard] = client_group_id(group);
+            client_group_release(options->client, group, shard, 0, NULL);
         }
     }
     return owners;

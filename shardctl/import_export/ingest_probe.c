@@ -2,7 +2,8 @@
  * expensive, so it must pay off. A wrong prediction costs only time. */
 #include "shardctl/import_export/ingest.h"
 
-#include "client/client_internal.h"
+#include "client/controller/controller_client.h"
+#include "client/embedded.h"
 #include "proto/fill_rows.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
@@ -23,12 +24,12 @@ static int call(const struct probe *probe, uint32_t shard, const char *method, s
 {
     struct skv_client *client = probe->options->client;
     struct asked_group *group = NULL;
-    int error = client__group_use(client, shard, probe->options->map->shard_count, &group);
+    int error = client_group_use(client, shard, probe->options->map->shard_count, &group);
     buf_clear(reply);
     if (error == 0) {
-        error = controller_client_call_wait(group->calls, method, request, probe->deadline_ns,
-                                            reply, NULL, 0);
-        client__group_release(client, group, shard, error, NULL);
+        error = controller_client_call_wait(client_group_calls(group), method, request,
+                                            probe->deadline_ns, reply, NULL, 0);
+        client_group_release(client, group, shard, error, NULL);
     }
     buf_deinit(request);
     return error;
@@ -37,7 +38,8 @@ static int call(const struct probe *probe, uint32_t shard, const char *method, s
 /* Returns 0, or the error that most Fill calls to this shard would probably get. */
 static int probe_shard(const struct probe *probe, uint32_t shard, struct buf *reply)
 {
-    const struct msg_request_header header = {.cluster_id = probe->options->client->cluster_id,
+    const struct msg_request_header header = {.cluster_id =
+                                                  client_cluster_id(probe->options->client),
                                               .map_version = probe->options->map->version};
     struct bytes prefix = fill_common_prefix(probe->first_key, probe->last_key);
     struct buf request = {0};
@@ -117,7 +119,7 @@ bool ingest_is_worthwhile(const struct ingest_options *options, struct bytes sam
     double batch_count = 1 + shard_bytes / FILL_BYTES_MAX;
     probe.batch_count = batch_count < PROBE_ROWS_MAX ? (uint32_t)batch_count : PROBE_ROWS_MAX;
     probe.deadline_ns =
-        clock_now_ns(options->client->clock) +
+        clock_now_ns(client_clock(options->client)) +
         (options->timeout_ns < PROBE_TIMEOUT_NS ? options->timeout_ns : PROBE_TIMEOUT_NS);
     return most_shards_accept(&probe, shards);
 }

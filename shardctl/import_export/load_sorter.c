@@ -2,7 +2,7 @@
 #include "shardctl/import_export/load_sorter.h"
 
 #include "client/batching.h"
-#include "client/client_internal.h"
+#include "client/embedded.h"
 
 #include <signal.h>
 #include <stdio.h>

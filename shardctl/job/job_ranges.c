@@ -6,7 +6,7 @@
  * leaves, so a bad guess makes tasks uneven, and nothing worse. */
 #include "shardctl/job/job.h"
 
-#include "client/client_internal.h"
+#include "client/embedded.h"
 #include "mapreduce/hex_key.h"
 
 #include <stdlib.h>
@@ -71,7 +71,7 @@ static size_t read_keys(struct leaves *leaves, const struct keys_wanted *wanted,
         leaves->code = skv_scan_open(leaves->client, &options, &scan, why, sizeof(why));
     } else if (leaves->code == SKV_OK) {
         leaves->code =
-            client__scan_shard(leaves->client, leaves->shard, &options, &scan, why, sizeof(why));
+            client_scan_shard(leaves->client, leaves->shard, &options, &scan, why, sizeof(why));
     }
     if (leaves->code != SKV_OK) {
         return 0;

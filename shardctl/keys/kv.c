@@ -1,9 +1,9 @@
 /* The operations on a key (proto/operations.h): one command of the library each. Thread: main. */
 #include "shardctl/keys/kv.h"
 
-#include "client/client_internal.h"
-#include "shardctl/ctl.h"
 #include "backup/formats/encoding.h"
+#include "client/embedded.h"
+#include "shardctl/ctl.h"
 #include "shardctl/keys/delete_range.h"
 #include "shardctl/keys/list.h"
 
@@ -321,7 +321,7 @@ static void run_request(struct skv_client *client, const struct kv_request *requ
         command.value = &request->update;
         command.value_size = sizeof(request->update);
     }
-    (void)client__run(client, &command, result);
+    (void)client_run(client, &command, result);
 }
 
 int ctl_kv_execute(struct ctl *ctl, enum encoding encoding, const struct kv_request *request)

@@ -266,10 +266,10 @@ skv_test(cluster.Export full COMMAND ${here}/shardctl/export_test.sh ${bin} $<TA
 # ---- Locks and range deletion
 skv_suite(lock SOURCES locks/lock_suite.c locks/two_groups.c
     INTEGRATION RenewalAndLoss UnknownOutcomes NoThunderingHerd FULL SurvivesMigrationAndFailover)
-target_link_options(lock_suite PRIVATE -Wl,--wrap=client__start)
+target_link_options(lock_suite PRIVATE -Wl,--wrap=client_start)
 skv_suite(deletion SOURCES locks/deletion_suite.c locks/two_groups.c TIMEOUT 600
     INTEGRATION EachKeyCountsOnce LateAttemptSparesNewerValue FULL ResumesAfterAnOutage MillionKeys)
-target_link_options(deletion_suite PRIVATE -Wl,--wrap=client__start_together)
+target_link_options(deletion_suite PRIVATE -Wl,--wrap=client_start_together)
 skv_test(lock.Command integration COMMAND ${PYTHON3} ${here}/locks/test_lock_command.py ${bin} Command)
 skv_test(lock.SlowCommand full COMMAND ${PYTHON3} ${here}/locks/test_lock_command.py ${bin} SlowCommand)
 skv_test(deletion.Command integration COMMAND ${PYTHON3} ${here}/locks/test_delete_command.py ${bin})

@@ -7,6 +7,8 @@ set -euo pipefail
 exec python3 - "$1" "$2" <<'PYTHON'
 import json
 import os
+import pathlib
+import re
 import shlex
 import subprocess
 import sys
@@ -145,6 +147,18 @@ with tempfile.TemporaryDirectory() as directory:
                                 failures.append(f"{room}/{name}:{number} includes {header}, which is {other}'s own")
     doors = {f"{room}/{name}" for room, names in DOORS.items() for name in names}
     failures += [f"{header} is shown to others, and none of them includes it" for header in doors - used]
+
+# client_internal.h is private to client/ and its tests, and so is every header that includes it.
+CLIENT_INSIDERS = ("client/", "tests/unit/client/", "tests/fuzz/fuzz_records.c")
+root = pathlib.Path(source)
+client_includes = {
+    str(path.relative_to(root)): set(re.findall(r'^#include "(client/.*)"', path.read_text(encoding="utf-8"), re.MULTILINE))
+    for top in {"tests", *(room.split("/")[0] for room in ROOMS)} for path in (root / top).rglob("*.[ch]")}
+private = {"client/client_internal.h"}
+while more := {name for name, headers in client_includes.items() if name.startswith("client/") and headers & private} - private:
+    private |= more
+failures += [f"{name} includes {header}, which is private to client/; use client/embedded.h"
+             for name, headers in client_includes.items() if not name.startswith(CLIENT_INSIDERS) for header in headers & private]
 for failure in failures:
     print("FAIL:", failure)
 print(f"{tried} includes tried")

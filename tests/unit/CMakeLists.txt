@@ -170,7 +170,8 @@ target_link_options(test_config_polling PRIVATE
     -Wl,--wrap=ctl_connect,--wrap=ctl_query,--wrap=ctl_print_json,--wrap=config_groups_ask,--wrap=roles_lost_find,--wrap=nanosleep)
 target_link_options(test_backup_files PRIVATE -Wl,--wrap=write,--wrap=renameat,--wrap=fsync,--wrap=fdatasync)
 target_link_options(test_clock_sampler PRIVATE
-    -Wl,--wrap=client__group_use,--wrap=client__group_release,--wrap=controller_client_call_wait)
+    -Wl,--wrap=client_group_use,--wrap=client_group_release,--wrap=controller_client_call_wait
+    -Wl,--wrap=client_group_id,--wrap=client_group_calls,--wrap=client_cluster_id)
 target_link_options(test_grants PRIVATE -Wl,--wrap=clock_system,--wrap=rpc_stream_account,--wrap=rpc_stream_set_user
     -Wl,--wrap=rpc_stream_user,--wrap=rpc_stream_rest,--wrap=rpc_stream_finish,--wrap=rpc_stream_send
     -Wl,--wrap=rpc_stream_caller,--wrap=auth_account)

@@ -1,7 +1,7 @@
 #include "gateway/etcd/log/cluster.h"
 
 #include "client/batching.h"
-#include "client/client_internal.h"
+#include "client/embedded.h"
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/common/runtime/loop.h"
 #include "proto/access.h"
@@ -164,8 +164,8 @@ static struct skv_result transact(const struct etcd_cluster *cluster, const stru
                                             .value = packed.data,
                                             .value_size = packed.size,
                                             .timeout_ms = cluster->timeout_ms};
-        code = client__code(client__start(cluster->client, &command, manner | CLIENT_UNLIMITED,
-                                          on_done, &operation));
+        code = client_code(client_start(cluster->client, &command, manner | CLIENT_UNLIMITED,
+                                        on_done, &operation));
     } else if (count <= TXN_LARGE_STEPS_MAX && bytes <= TXN_LARGE_BYTES_MAX) {
         uint32_t timeout_ms = cluster->timeout_ms + (uint32_t)(bytes / LARGE_BYTES_PER_MS);
         code = client_start_large_txn(cluster->client, steps, (uint32_t)count, timeout_ms, manner,

@@ -173,7 +173,7 @@ static void fetch_all(struct tx *tx, void *context)
         if (may_pass && loop_monotonic_ms() - progress_ms < store_timeout_ms(tx_store(tx))) {
             fiber_sleep_ms(RETRY_MS);
         } else if (error != 0) {
-            int code = error == ERR_NOT_FOUND ? SKV_SNAPSHOT_LOST : client__code(error);
+            int code = error == ERR_NOT_FOUND ? SKV_SNAPSHOT_LOST : client_code(error);
             (void)export_snapshot_check(lookup->snapshot, code);
             tx_abort(tx, "%s", lookup->snapshot->error);
         }
@@ -237,7 +237,7 @@ static void take(void *context)
         options.range.prefix = buf_view(&snapshot->readable);
         error = cluster_snapshot_take(client, &options, &snapshot->pinned, why, sizeof(why));
     }
-    snapshot->code = client__code(error);
+    snapshot->code = client_code(error);
 }
 
 static void renew(void *context)

@@ -2,9 +2,8 @@
 
 #include "base/metrics.h"
 #include "client/batching.h"
-#include "client/client_internal.h"
-#include "client/reason.h"
-#include "client/request_id.h"
+#include "client/embedded.h"
+#include "client/router/router.h"
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/common/runtime/loop.h"
 #include "gateway/redis/storage/accounting.h"
@@ -12,6 +11,7 @@
 #include "proto/command.h"
 #include "proto/keys/redis_event_keys.h"
 
+#include <stdio.h>
 #include <stdlib.h>
 
 enum {
@@ -259,15 +259,15 @@ static void call_start(void *context)
 {
     struct write_start *start = context;
     if (start->fences) {
-        start->error = client__start_fence(start->client, start->command, start->id, on_done,
-                                           start->operation);
+        start->error =
+            client_start_fence(start->client, start->command, start->id, on_done, start->operation);
     } else if (start->command->op == SKV_TXN && (start->manner & CLIENT_OVERDRAFT) == 0 &&
                !request_id_is_set(start->id)) {
-        start->error = client__start_group_txn(start->client, start->command, start->manner,
-                                               on_done, start->operation);
+        start->error = client_start_group_txn(start->client, start->command, start->manner, on_done,
+                                              start->operation);
     } else {
-        start->error = client__start_once(start->client, start->command, start->id, start->manner,
-                                          on_done, start->operation);
+        start->error = client_start_once(start->client, start->command, start->id, start->manner,
+                                         on_done, start->operation);
     }
 }
 
@@ -279,7 +279,7 @@ static int start_write(struct write_start start)
     } else {
         call_start(&start);
     }
-    return client__code(start.error);
+    return client_code(start.error);
 }
 
 /* Suspends while the client has too many commands in flight. */
@@ -458,7 +458,7 @@ void store_error_text(const struct store *store, int code, char text[STORE_ERROR
         return;
     }
     char why[SKV_ERROR_TEXT_BYTES];
-    client__reason(store->client, code == STORE_QUOTA_FULL ? SKV_DENIED : code, why, sizeof(why));
+    client_reason(store->client, code == STORE_QUOTA_FULL ? SKV_DENIED : code, why, sizeof(why));
     if (code == SKV_UNSUPPORTED) {
         (void)snprintf(why, sizeof(why),
                        "it is too large for the cluster's version; upgrade all servers, and run "

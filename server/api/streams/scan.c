@@ -1,6 +1,6 @@
 /* KeyValue.Scan, as a task (task.h). */
 #include "base/min_max.h"
-#include "client/client_internal.h"
+#include "client/embedded.h"
 #include "client/scan/scan_pages.h"
 #include "proto/messages/messages_api_streams.h"
 #include "server/api/streams/task.h"
@@ -118,7 +118,7 @@ static uint64_t open_scan(struct scan_task *self, uint64_t now_ns)
         return task_fail(task, code, why);
     }
     limit_pages(self);
-    client__scan_notify(self->scan, task_wake, task);
+    client_scan_notify(self->scan, task_wake, task);
     self->limit = request.limit;
     task->close_blocks = request.consistent;
     return TASK_AGAIN;
@@ -170,12 +170,12 @@ static uint64_t step(struct task *task, uint64_t now_ns)
         return grow_pages(self, now_ns);
     }
     if (task_may_wait(task, row->code, now_ns)) {
-        uint64_t wake_ns = client__scan_wake_ns(self->scan);
+        uint64_t wake_ns = client_scan_wake_ns(self->scan);
         return wake_ns < task->give_up_ns ? wake_ns : task->give_up_ns;
     }
     char why[SKV_ERROR_TEXT_BYTES];
-    int error = client__scan_error(self->scan, why, sizeof(why));
-    return task_fail(task, row->code, client__code(error) == row->code ? why : NULL);
+    int error = client_scan_error(self->scan, why, sizeof(why));
+    return task_fail(task, row->code, client_code(error) == row->code ? why : NULL);
 }
 
 static void close_scan(struct task *task)

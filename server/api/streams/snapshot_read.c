@@ -132,8 +132,8 @@ static void add_entry(struct snapshot_task *self, size_t index, struct key_view_
 static int read_all(struct snapshot_task *self, uint32_t timeout_ms)
 {
     struct skv_result *rows = mem_calloc(self->keys.count + 1, sizeof(*rows));
-    int code = client__snapshot(api_client_library(self->task.client), self->keys.items,
-                                self->keys.count, timeout_ms, rows, self->values_bytes);
+    int code = client_snapshot(api_client_library(self->task.client), self->keys.items,
+                               self->keys.count, timeout_ms, rows, self->values_bytes);
     for (size_t i = 0; i < self->keys.count && code == SKV_OK; i++) {
         struct bytes value = bytes_of(rows[i].value, rows[i].value_size);
         add_entry(self, i, (struct key_view_row){rows[i].version, value});
@@ -232,7 +232,7 @@ static uint64_t step_stream(struct task *task, uint64_t now_ns)
         self->last_code = SKV_TIMEOUT;
         return TASK_AGAIN;
     }
-    self->last_code = error == ERR_NOT_FOUND ? SKV_SNAPSHOT_LOST : client__code(error);
+    self->last_code = error == ERR_NOT_FOUND ? SKV_SNAPSHOT_LOST : client_code(error);
     return retry_or_fail(self);
 }
 

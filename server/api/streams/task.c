@@ -5,9 +5,10 @@
 #include "base/min_max.h"
 #include "base/threads/thread.h"
 #include "client/caller.h"
-#include "client/reason.h"
+#include "client/embedded.h"
 #include "server/api/status.h"
 
+#include <stdio.h>
 #include <stdlib.h>
 
 enum {
@@ -98,7 +99,7 @@ uint64_t task_fail(struct task *task, int code, const char *text)
 {
     char reason[SKV_ERROR_TEXT_BYTES];
     char partial[RPC_ERROR_TEXT_BYTES_MAX];
-    client__reason(api_client_library(task->client), code, reason, sizeof(reason));
+    client_reason(api_client_library(task->client), code, reason, sizeof(reason));
     if (task->has_written) {
         (void)snprintf(partial, sizeof(partial),
                        "the range may be partly deleted; repeat the call: %.190s",

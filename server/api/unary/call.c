@@ -2,8 +2,7 @@
 #include "server/api/unary/call.h"
 
 #include "client/caller.h"
-#include "client/client_internal.h"
-#include "client/request_id.h"
+#include "client/embedded.h"
 #include "proto/access.h"
 
 #include <stdio.h>
@@ -100,13 +99,13 @@ void api_call_start(struct api_call *call, struct skv_command command, struct by
         struct request_id id =
             request_id_of(bytes_of_string(api_client_user(call->client)), request_id, 0);
         struct client_caller previous = client_caller_swap((struct client_caller){has_left, call});
-        error = client__start_once(api_client_library(call->client), &command, id, CLIENT_DEFERS,
-                                   done, context);
+        error = client_start_once(api_client_library(call->client), &command, id, CLIENT_DEFERS,
+                                  done, context);
         (void)client_caller_swap(previous);
     }
     if (error != 0) {
         done(context, &(struct skv_result){.outcome = SKV_NOT_DONE,
-                                           .code = client__code(error),
+                                           .code = client_code(error),
                                            .version = API_NOT_STARTED});
     }
 }
@@ -115,7 +114,7 @@ static void flush_client(void *context)
 {
     struct api_client *client = context;
     flush_scheduled = NULL;
-    client__pump(api_client_library(client));
+    client_flush(api_client_library(client));
     api_client_release(client);
 }
 
@@ -128,7 +127,7 @@ void api_call_flush(struct api_call *call)
         api_client_ref(call->client);
         flush_scheduled = call->client;
     } else {
-        client__pump(api_client_library(call->client));
+        client_flush(api_client_library(call->client));
     }
 }
 

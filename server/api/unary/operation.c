@@ -2,7 +2,7 @@
 #include "server/api/unary/call.h"
 
 #include "base/assert.h"
-#include "client/request_id.h"
+#include "client/embedded.h"
 
 static const enum skv_op COMMAND_OF_KIND[MSG_API_IF_VERSION] = {
     [MSG_API_GET] = SKV_GET_EX,

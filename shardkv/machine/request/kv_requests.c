@@ -2,7 +2,7 @@
  *
  * The forwarding server hashes the user, the ID and the write's position in its batch to 128
  * bits. It sends the hash with the write, in its ordinary batches and under its own session
- * (client/request_id.h). IDs therefore create no sessions.
+ * (client/embedded.h). IDs therefore create no sessions.
  *
  * Each attempt across shards is a separate transaction:
  *

@@ -7,12 +7,12 @@
 #include "base/bytes.h"
 #include "base/clock.h"
 #include "base/rng.h"
-#include "client/client_internal.h"
-#include "support/operations.h"
-#include "support/suite.h"
+#include "client/embedded.h"
 #include "support/lin/answer.h"
 #include "support/lin/history_json.h"
 #include "support/lin/report.h"
+#include "support/operations.h"
+#include "support/suite.h"
 #include <pthread.h>
 #include <stdatomic.h>
 #include <stdio.h>
@@ -133,7 +133,7 @@ static bool run_one(struct client *client, uint32_t key_index, enum skv_op op_ki
                                         .expected = op.expected,
                                         .timeout_ms = client->recorder->options.timeout_ms};
     struct skv_result result;
-    (void)client__run(client->skv, &command, &result);
+    (void)client_run(client->skv, &command, &result);
     op.returned_ns = now_ns();
     count(client, &result, reads);
     if (op_kind == SKV_GET && result.outcome == SKV_DONE) {

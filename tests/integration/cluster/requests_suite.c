@@ -1,7 +1,6 @@
 /* Request IDs on real processes: two clients send the same increments at the same time, while the
  * leader is killed and the shard migrates. All of them are sent again after a restart. */
-#include "client/client_internal.h"
-#include "client/request_id.h"
+#include "client/embedded.h"
 #include "support/cluster/harness.h"
 #include "support/suite.h"
 
@@ -35,8 +34,8 @@ static void start_requests(uint32_t from, uint32_t to)
         struct request_id id = request_id_of(BYTES_EMPTY, bytes_of_string("id"), i);
         for (uint32_t j = 0; j < CLIENTS; j++) {
             atomic_fetch_add(&in_flight, 1);
-            CHECK_EQ(client__start_once(clients[j], &command, id, CLIENT_WAITS, incremented,
-                                        (void *)&counters[i]),
+            CHECK_EQ(client_start_once(clients[j], &command, id, CLIENT_WAITS, incremented,
+                                       (void *)&counters[i]),
                      0);
         }
     }

@@ -1,5 +1,5 @@
 /* skv_deletion on a cluster of real processes. */
-#include "client/client_internal.h"
+#include "client/embedded.h"
 #include "integration/locks/two_groups.h"
 #include "support/suite.h"
 
@@ -197,19 +197,19 @@ static void put_late_key(const char *value)
 }
 
 /* NOLINTNEXTLINE(bugprone-reserved-identifier): the linker's names for --wrap */
-__typeof__(client__start_together) __real_client__start_together, __wrap_client__start_together;
-int __wrap_client__start_together(struct skv_client *owner, const struct skv_command *commands,
-                                  const struct request_tag *const *tags, uint32_t count,
-                                  uint32_t manner, skv_done_fn done, void *const *contexts,
-                                  atomic_uint *started)
+__typeof__(client_start_together) __real_client_start_together, __wrap_client_start_together;
+int __wrap_client_start_together(struct skv_client *owner, const struct skv_command *commands,
+                                 const struct request_tag *const *tags, uint32_t count,
+                                 uint32_t manner, skv_done_fn done, void *const *contexts,
+                                 atomic_uint *started)
 {
     bool deletes = commands[0].op == SKV_TXN;
     if (deletes && network.rewrites) {
         put_late_key("hot");
     }
     if (!deletes || network.countdown == 0 || --network.countdown > 0) {
-        return __real_client__start_together(owner, commands, tags, count, manner, done, contexts,
-                                             started);
+        return __real_client_start_together(owner, commands, tags, count, manner, done, contexts,
+                                            started);
     }
     buf_clear(&network.steps);
     buf_append(&network.steps, commands[0].value, commands[0].value_size);

@@ -182,8 +182,8 @@ static atomic_int fault_countdown;
 
 typedef int start_fn(struct skv_client *, const struct skv_command *, uint32_t, skv_done_fn,
                      void *);
-start_fn real_start __asm__("__real_client__start");
-start_fn faulty_start __asm__("__wrap_client__start");
+start_fn real_start __asm__("__real_client_start");
+start_fn faulty_start __asm__("__wrap_client_start");
 static _Atomic skv_done_fn intercepted;
 
 static void reply_with_fault(void *context, const struct skv_result *result)

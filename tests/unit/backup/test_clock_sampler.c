@@ -6,6 +6,8 @@
 #include <cmocka.h>
 
 #include "backup/write/clock_sampler.h"
+#include "client/controller/controller_client.h"
+#include "client/embedded.h"
 #include "proto/messages/messages_clock.h"
 
 enum { FAST_US = 200, SLOW_US = 150 * 1000, ALWAYS = 1000 };
@@ -24,23 +26,43 @@ static uint64_t read_clock(void *context)
 }
 
 /* NOLINTBEGIN(bugprone-reserved-identifier): the linker chooses these names */
-__typeof__(client__group_use) __wrap_client__group_use;
-__typeof__(client__group_release) __wrap_client__group_release;
+__typeof__(client_group_use) __wrap_client_group_use;
+__typeof__(client_group_release) __wrap_client_group_release;
+__typeof__(client_group_id) __wrap_client_group_id;
+__typeof__(client_group_calls) __wrap_client_group_calls;
+__typeof__(client_cluster_id) __wrap_client_cluster_id;
 __typeof__(controller_client_call_wait) __wrap_controller_client_call_wait;
 
-int __wrap_client__group_use(struct skv_client *client, uint32_t shard, uint32_t shard_count,
-                             struct asked_group **out)
+int __wrap_client_group_use(struct skv_client *client, uint32_t shard, uint32_t shard_count,
+                            struct asked_group **out)
 {
-    static struct asked_group group = {.id = 1};
     (void)client, (void)shard, (void)shard_count;
-    *out = &group;
+    *out = NULL;
     return 0;
 }
 
-void __wrap_client__group_release(struct skv_client *client, struct asked_group *group,
-                                  uint32_t shard, int error, const struct msg_route *route)
+void __wrap_client_group_release(struct skv_client *client, struct asked_group *group,
+                                 uint32_t shard, int error, const struct msg_route *route)
 {
     (void)client, (void)group, (void)shard, (void)error, (void)route;
+}
+
+uint64_t __wrap_client_group_id(const struct asked_group *group)
+{
+    (void)group;
+    return 1;
+}
+
+struct controller_client *__wrap_client_group_calls(const struct asked_group *group)
+{
+    (void)group;
+    return NULL;
+}
+
+uint64_t __wrap_client_cluster_id(const struct skv_client *client)
+{
+    (void)client;
+    return 1;
 }
 
 int __wrap_controller_client_call_wait(struct controller_client *client, const char *method,
@@ -59,12 +81,11 @@ int __wrap_controller_client_call_wait(struct controller_client *client, const c
 /* Returns the width of the new sample. */
 static uint64_t take(struct clock_samples *samples, uint32_t slow_count, uint64_t slow_us)
 {
-    static struct skv_client client;
     const struct clock clock = {.monotonic_ns = read_clock, .wall_ns = read_clock};
     leader.call_count = 0;
     leader.slow_count = slow_count;
     leader.slow_us = slow_us;
-    clock_samples_take(&client, &clock, 2, samples);
+    clock_samples_take(NULL, &clock, 2, samples);
     assert_int_equal(samples->list.count, 1);
     const struct clock_sample *sample = &samples->list.items[0];
     assert_in_range(sample->stamp.time_us, sample->earliest_us, sample->latest_us);

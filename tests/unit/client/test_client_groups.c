@@ -24,7 +24,7 @@ static void answered(void *context, int error, const char *text, struct bytes re
     (void)text;
     (void)reply;
     struct callback *callback = context;
-    client__group_release(callback->client, callback->group, 0, error, NULL);
+    client_group_release(callback->client, callback->group, 0, error, NULL);
     (void)sem_post(&callback->released);
     (void)sem_wait(&callback->may_return);
 }
@@ -69,13 +69,13 @@ static void test_new_addresses_do_not_wait_for_a_callback_of_the_old_ones(void *
     (void)alarm(HANG_S);
     assert_int_equal(sem_wait(&callback.released), 0);
 
-    client__group_release(&client, use_group(&client, addresses[1]), 0, 0, NULL);
+    client_group_release(&client, use_group(&client, addresses[1]), 0, 0, NULL);
     assert_non_null(client.groups->next);
 
     assert_int_equal(sem_post(&callback.may_return), 0);
     while (client.groups->next != NULL) { /* the old one goes once its callback has returned */
         (void)usleep(1000);
-        client__group_release(&client, use_group(&client, addresses[1]), 0, 0, NULL);
+        client_group_release(&client, use_group(&client, addresses[1]), 0, 0, NULL);
     }
     (void)alarm(0);
     client__groups_close(&client);

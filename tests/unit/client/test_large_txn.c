@@ -9,7 +9,6 @@
 #include "base/threads/semaphore.h"
 #include "client/batching.h"
 #include "client/client_internal.h"
-#include "client/request_id.h"
 #include "client/shardkv.h"
 #include "proto/access.h"
 #include "proto/shard_hash.h"
@@ -237,18 +236,18 @@ static int start(struct skv_client *client, enum shape shape, const struct skv_c
     switch (shape) {
     case LARGE:
     case SMALL:
-        return client__start_once(client, command, (struct request_id){0}, CLIENT_TWO_PHASE,
-                                  keep_result, NULL);
+        return client_start_once(client, command, (struct request_id){0}, CLIENT_TWO_PHASE,
+                                 keep_result, NULL);
     case LARGE_ONCE:
     case SMALL_ONCE:
-        return client__start_once(client, command, id, CLIENT_TWO_PHASE, keep_result, NULL);
+        return client_start_once(client, command, id, CLIENT_TWO_PHASE, keep_result, NULL);
     case PROBED:
         return skv_start(client, command, keep_result, NULL);
     case GROUP:
         return client_start_deferred(client, command, 1, 0, keep_result, (void *[]){NULL},
                                      &started);
     case FENCE:
-        return client__start_fence(client, command, id, keep_result, NULL);
+        return client_start_fence(client, command, id, keep_result, NULL);
     }
     UNREACHABLE();
 }

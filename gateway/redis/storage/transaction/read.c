@@ -6,7 +6,7 @@
 #include "gateway/redis/storage/transaction/internal.h"
 
 #include "base/min_max.h"
-#include "client/client_internal.h"
+#include "client/embedded.h"
 #include "gateway/common/runtime/fiber.h"
 
 enum {
@@ -89,8 +89,8 @@ static void call_snapshot(void *context)
     uint64_t available = budget_available(call->values.budget, call->values.account);
     call->value_bytes_max = min_of(available / call->divisor, TX_MEMORY_BYTES_MAX);
     charge_force(&call->values, min_of(call->value_bytes_max, call->count * HEAD_BYTES));
-    call->code = client__snapshot(call->client, call->keys, call->count, call->timeout_ms,
-                                  call->results, call->value_bytes_max);
+    call->code = client_snapshot(call->client, call->keys, call->count, call->timeout_ms,
+                                 call->results, call->value_bytes_max);
 }
 
 /* The size of the values is unknown, so it reserves up to this fraction of the user's free memory. */

@@ -1,6 +1,6 @@
 /* Request IDs in whole clusters: attempts from different clients race with each other, with
  * failovers and with migrations. Thread: one. */
-#include "client/request_id.h"
+#include "client/embedded.h"
 #include "proto/transaction.h"
 #include "shardkv/machine/kv_machine.h"
 #include "sim/cluster/suites/job_test.h"
@@ -44,9 +44,9 @@ static void start(struct clerk *clerk, uint32_t id, const struct txn_step *steps
                                         .timeout_ms = clerk->timeout_ms};
     attempt->ended = false;
     struct sim_host *former = sim_enter(clerk->host);
-    int error = client__start_once(clerk->client, &command,
-                                   request_id_of(BYTES_EMPTY, bytes_of_string("id"), id), 0,
-                                   attempt_done, attempt);
+    int error = client_start_once(clerk->client, &command,
+                                  request_id_of(BYTES_EMPTY, bytes_of_string("id"), id), 0,
+                                  attempt_done, attempt);
     sim_leave(former);
     SIM_CHECK_EQ(error, 0);
     buf_deinit(&packed);
