@@ -4,6 +4,10 @@
  * It is the level of the oldest member when the upgrade is finalized, and it never decreases. A
  * leader writes only what that level allows, so every member can apply every entry.
  *
+ * A leader serves only at NODE_LEVEL_OLDEST_SERVED or later, and first raises a lower level
+ * (raft/replica/legacy/). Lower levels remain in stored data, and in groups that a server of 0.4.0
+ * leads. A peer that announces a lower level is refused.
+ *
  * There is one level per release. Gate every new command, operation and stored format on the level
  * of the release under development. The first such change after a release adds the next number.
  * The numbers appear on the wire, on disk and in JSON, so they never change.
@@ -25,6 +29,7 @@ enum node_level {
     NODE_LEVEL_V0_4 = 11,
     /* Only gateways and restores write the gateways' rows. Storage quotas use allowances. */
     NODE_LEVEL_V0_5 = 12,
+    NODE_LEVEL_OLDEST_SERVED = NODE_LEVEL_V0_4,
     NODE_LEVEL_NEWEST = NODE_LEVEL_V0_5,
 };
 

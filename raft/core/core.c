@@ -409,6 +409,7 @@ static void answer_old_term(struct raft_core *core, const struct raft_message *m
     case RAFT_MSG_SNAPSHOT_REPLY:
     case RAFT_MSG_READ_INDEX:
     case RAFT_MSG_READ_INDEX_REPLY:
+    case RAFT_MSG_FINISH_UPGRADE:
     case RAFT_MSG_TIMEOUT_NOW:
         return;
     }
@@ -497,6 +498,7 @@ void raft_core_step(struct raft_core *core, const struct raft_message *message)
         break;
     case RAFT_MSG_READ_INDEX:
     case RAFT_MSG_READ_INDEX_REPLY:
+    case RAFT_MSG_FINISH_UPGRADE:
         UNREACHABLE(); /* dropped by message_fault */
     }
 }

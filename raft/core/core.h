@@ -63,8 +63,6 @@ struct raft_core_options {
      * earlier. A voter then counts these ticks as if they had followed the message, and stops
      * waiting for the leader that much too soon. Every lease is shorter by as much. */
     uint32_t late_ticks_max;
-    /* Messages have checksums once the membership has this level, because older versions refuse them. */
-    uint32_t checksum_level;
     /* Under load, a leader defers up to this many bytes of entries for each follower that its quorum
      * does not need (standby.c). 0: it defers nothing. */
     uint64_t standby_bytes_max;

@@ -373,7 +373,6 @@ bool core__quorum_active(const struct raft_core *core, uint32_t ticks);
 
 /* replicate_leader.c */
 void core__leader_tick(struct raft_core *core);
-uint32_t core__checksum_to_send(const struct raft_core *core, uint64_t index);
 void core__leader_flush(struct raft_core *core); /* makes what is due to followers; at ready */
 void core__append_own(struct raft_core *core, enum raft_entry_kind kind, struct bytes data,
                       struct blob *owner);

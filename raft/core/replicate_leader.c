@@ -81,19 +81,13 @@ void core__maybe_commit(struct raft_core *core)
 
 /* --- sending --- */
 
-uint32_t core__checksum_to_send(const struct raft_core *core, uint64_t index)
-{
-    bool is_readable = core__members(core)->level >= core->options.checksum_level;
-    return is_readable ? core__log_checksum_at(&core->log, index) : 0;
-}
-
 /* An APPEND after `next - 1` whose entries are the caller's to set. */
 static struct raft_message *append_new(struct raft_core *core, struct core_progress *progress)
 {
     struct raft_message *message = core__send(core, RAFT_MSG_APPEND, progress->id);
     uint64_t previous = progress->next - 1;
     message->position = (struct raft_position){previous, core__log_term_at(&core->log, previous)};
-    message->checksum = core__checksum_to_send(core, previous);
+    message->checksum = core__log_checksum_at(&core->log, previous);
     message->commit = core->commit;
     message->read_round = core->reads.round;
     progress->append_due = false;

@@ -132,7 +132,7 @@ void core__snapshot_flush(struct raft_core *core, struct core_progress *progress
     }
     struct raft_message *message = core__send(core, RAFT_MSG_SNAPSHOT, progress->id);
     message->snapshot = &progress->snapshot->snapshot;
-    message->checksum = core__checksum_to_send(core, message->snapshot->position.index);
+    message->checksum = core__log_checksum_at(&core->log, message->snapshot->position.index);
     message->chunk_offset = progress->chunk_offset;
     message->chunk_repeated = progress->chunk_overdue;
     progress->chunk_out = true;

@@ -19,7 +19,7 @@
  *     bit 8  SNAPSHOT_ID u64
  *     bit 9  OFFSET      varint
  *     bit 10 CHUNK       sized
- *     bit 11 CHECKSUM    u32; from NODE_LEVEL_V0_4 on
+ *     bit 11 CHECKSUM    u32
  *     u32    crc32c of everything before it
  *
  * A field that is zero is left out, so a message has one encoding. Who sends to whom is in the

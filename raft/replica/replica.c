@@ -373,7 +373,8 @@ enum node_role replica_role(const struct replica *replica)
     const struct raft_status *status = &replica->status;
     switch (status->state) {
     case RAFT_LEADER:
-        return status->read_ready ? NODE_LEADER : NODE_CANDIDATE;
+        return status->read_ready && !replica__has_old_level(replica) ? NODE_LEADER
+                                                                      : NODE_CANDIDATE;
     case RAFT_CANDIDATE:
     case RAFT_PRE_CANDIDATE:
         return NODE_CANDIDATE;
@@ -515,6 +516,7 @@ void replica_poll(struct replica *replica)
     if (replica->dead) {
         return;
     }
+    replica__old_level_poll(replica);
     if (!replica__commands_gather(replica)) {
         replica__commands_flush(replica);
     }

@@ -117,7 +117,7 @@ struct replica_options {
     uint32_t sole_voter_wait_ticks;
     bool lease_reads;
     bool keeps_level;
-    bool omits_log_time; /* for tests: its frames carry no log time, like those of version 0.2 */
+    bool omits_log_time; /* for tests: its frames carry no log time, as if none had arrived yet */
     uint64_t slow_ns;
     uint64_t entry_bytes_max;
     /* commands gather while so many entries are not committed yet; 0: they never wait; default 1 */

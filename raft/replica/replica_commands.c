@@ -24,7 +24,6 @@
 #include "base/assert.h"
 #include "base/mutant.h"
 #include "proto/messages/messages.h"
-#include "proto/node_level.h"
 #include "raft/replica/storage/log_entry.h"
 
 #include <stdatomic.h>
@@ -187,6 +186,12 @@ static struct raft_status current_status(const struct replica *replica)
     return status;
 }
 
+/* Whether it leads, but must first raise the group's level. Callers see a leader change. */
+static bool leads_at_old_level(const struct replica *replica)
+{
+    return replica__has_old_level(replica) && current_status(replica).state == RAFT_LEADER;
+}
+
 static void commands_fail(struct command *commands, size_t count, int error)
 {
     for (size_t i = 0; i < count; i++) {
@@ -237,13 +242,9 @@ static int propose_entry(struct replica *replica, struct command *commands, size
     buf_reserve(&entry, bytes);
     uint64_t time_ns = log_time_ns(replica);
     log_time_join(replica, time_ns / NS_PER_MS);
-    if (replica->status.membership.level >= NODE_LEVEL_V0_4) {
-        const struct log_entry_time time = {
-            .log_us = time_ns / NS_PER_US, .unix_ms = clock_wall_ns(replica->env.clock) / NS_PER_MS};
-        log_entry_put_header_v3(&entry, time, (uint32_t)count);
-    } else {
-        log_entry_put_header(&entry, time_ns / NS_PER_MS, (uint32_t)count);
-    }
+    const struct log_entry_time time = {.log_us = time_ns / NS_PER_US,
+                                        .unix_ms = clock_wall_ns(replica->env.clock) / NS_PER_MS};
+    log_entry_put_header_v3(&entry, time, (uint32_t)count);
     for (size_t i = 0; i < count; i++) {
         log_entry_put_command(&entry, commands[i].payload);
     }
@@ -277,7 +278,7 @@ void replica__commands_flush(struct replica *replica)
         size_t bytes;
         size_t count =
             entry_commands(replica, replica->commands + at, replica->command_count - at, &bytes);
-        int error = replica->waiting_bytes > REPLICA_WAITING_BYTES_MAX
+        int error = replica->waiting_bytes > REPLICA_WAITING_BYTES_MAX || leads_at_old_level(replica)
                         ? ERR_BUSY
                         : propose_entry(replica, replica->commands + at, count, bytes);
         if (error == 0) {
@@ -286,7 +287,8 @@ void replica__commands_flush(struct replica *replica)
             commands_fail(replica->commands + at, count, error);
             at += count;
         } else {
-            is_changing_leader = current_status(replica).transfer_pending;
+            is_changing_leader =
+                current_status(replica).transfer_pending || leads_at_old_level(replica);
             commands_fail(replica->commands + at, replica->command_count - at, error);
             is_changing_leader = false;
             at = replica->command_count;
@@ -440,10 +442,11 @@ void replica__reads_flush(struct replica *replica)
     replica->reads_new = NULL;
     group->context = ++replica->read_context;
     group->requested_ns = clock_now_ns(replica->env.clock);
-    int error = raft_core_read(replica->core, group->context);
+    int error =
+        leads_at_old_level(replica) ? ERR_BUSY : raft_core_read(replica->core, group->context);
     if (error != 0) {
         replica__read_index_decided(replica, group, 0);
-        is_changing_leader = !current_status(replica).read_ready;
+        is_changing_leader = !current_status(replica).read_ready || leads_at_old_level(replica);
         replica__read_group_fail(replica, group, error);
         is_changing_leader = false;
         return;
@@ -562,7 +565,9 @@ void replica_change_member(struct replica *replica, const struct raft_change *ch
     if (!replica->stopping && !replica->dead) {
         /* they came first, and waiters are in order of their index */
         replica__commands_flush(replica);
-        error = raft_core_propose_change(replica->core, change, &position);
+        error = leads_at_old_level(replica)
+                    ? ERR_BUSY
+                    : raft_core_propose_change(replica->core, change, &position);
     }
     if (error != 0) {
         done(context, error);

@@ -53,20 +53,10 @@ static void set_foundation(struct replica *replica, uint64_t foundation)
 
 /* ---- who speaks to us ------------------------------------------------------------------------ */
 
-/* The first release says nothing of foundations, nor whom it means. A replica that was told to wait joins
- * it as ever; one that may have been a member before must not vote for it with what it has forgotten. */
-static enum peer_verdict judge_first_release(const struct replica *replica)
-{
-    return replica->first_members.count == 0 ? PEER_KNOWN : PEER_GREETS;
-}
-
 static enum peer_verdict judge_as_newcomer(struct replica *replica, const struct msg_frame *frame)
 {
     if (replica->founding || frame->message_count == 0) {
         return PEER_GREETS;
-    }
-    if (frame->reads == NODE_LEVEL_V0_1) {
-        return judge_first_release(replica);
     }
     if (frame->to_incarnation != replica->identity.incarnation &&
         !MUTANT(message_for_old_disk_accepted)) {

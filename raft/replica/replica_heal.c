@@ -32,7 +32,7 @@ static bool gather_known(struct replica *replica, struct raft_membership *known)
             member->incarnation = replica->identity.incarnation;
         } else {
             const struct peer_seen *seen = replica__seen(replica, member->id);
-            uint32_t reads = seen != NULL ? seen->reads : 0;
+            uint32_t reads = seen != NULL ? seen->reads : NODE_LEVEL_OLDEST_SERVED;
             all_read = reads < all_read ? reads : all_read;
             keeps_level = keeps_level || (seen != NULL && seen->keeps_level);
             member->incarnation = member->incarnation != 0
@@ -48,7 +48,7 @@ static bool gather_known(struct replica *replica, struct raft_membership *known)
         }
         return true;
     }
-    return news && now->foundation != 0;
+    return news;
 }
 
 void replica_finish_upgrade(struct replica *replica)
@@ -140,22 +140,35 @@ static void propose(struct replica *replica, const struct raft_change *change)
     }
 }
 
-void replica__heal_tick(struct replica *replica)
+bool replica__may_change_members(const struct replica *replica)
 {
     const struct raft_status *status = &replica->status;
+    return status->state == RAFT_LEADER && status->read_ready && !status->transfer_pending &&
+           status->membership.position.index <= status->commit;
+}
+
+bool replica__identify_members(struct replica *replica)
+{
+    struct raft_membership known;
+    if (!gather_known(replica, &known)) {
+        return false;
+    }
+    propose(replica, &(struct raft_change){.kind = RAFT_IDENTIFY, .known = &known});
+    return true;
+}
+
+void replica__heal_tick(struct replica *replica)
+{
     if (replica->tick_count - replica->heal_tick < replica->options.election_ticks / 2) {
         return;
     }
     replica->heal_tick = replica->tick_count;
-    bool may_change = status->state == RAFT_LEADER && status->read_ready &&
-                      !status->transfer_pending &&
-                      status->membership.position.index <= status->commit;
-    struct raft_membership known;
+    replica__old_level_tick(replica);
     struct raft_change change;
-    if (may_change && gather_known(replica, &known)) {
-        propose(replica, &(struct raft_change){.kind = RAFT_IDENTIFY, .known = &known});
-    } else if (may_change && choose_change(replica, &change)) {
+    /* replica__old_level_poll makes the first change of a group at an old level. */
+    if (replica__may_change_members(replica) && !replica__has_old_level(replica) &&
+        !replica__identify_members(replica) && choose_change(replica, &change)) {
         propose(replica, &change);
     }
-    replica->heal_commit = status->commit;
+    replica->heal_commit = replica->status.commit;
 }

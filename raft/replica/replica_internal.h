@@ -409,6 +409,17 @@ enum node_attention replica__attention(const struct replica *replica, uint64_t *
 
 /* replica_heal.c */
 void replica__heal_tick(struct replica *replica);
+bool replica__may_change_members(const struct replica *replica);
+/* Proposes the incarnations and the level that the membership lacks. False: it lacks nothing. */
+bool replica__identify_members(struct replica *replica);
+
+/* legacy/replica_old_level.c */
+/* While this is true, a leader does not serve. */
+bool replica__has_old_level(const struct replica *replica);
+void replica__old_level_poll(struct replica *replica);
+void replica__old_level_tick(struct replica *replica);
+/* Returns false if the message is of another kind. */
+bool replica__old_level_receive(struct replica *replica, const struct raft_message *message);
 
 /* replica_loss.c */
 /* Reads the loss markers. Before any worker runs. */

@@ -5,7 +5,7 @@
  * has forgotten votes and entries that it had promised, so it is not heard until the leader has taken that disk
  * into the membership (replica_heal.c).
  *
- * Groups of the first release have no incarnations in their log. There each replica writes down whom it has heard,
+ * A membership lacks the incarnation of a new member, and in a log of 0.1.0 all. So each replica writes down whom it has heard,
  * before anything that one says counts: frames that come meanwhile are parked. So that each knows the other's
  * disk before one of them loses it, everybody greets everybody with an empty frame (replica__greet_tick): often
  * while somebody is or was just unknown, then now and then.
@@ -55,6 +55,9 @@ static bool frame_is_for_us(struct replica *replica, const struct msg_frame *fra
     const struct outbox_sender *self = &replica->sender;
     if (frame->version != PEER_VERSION) {
         refuse(replica, frame, "version", "run_the_same_version_on_all_replicas");
+    } else if (frame->reads < NODE_LEVEL_OLDEST_SERVED) {
+        refuse(replica, frame, "version",
+               "that_replica_runs_0.3.0_or_earlier:stop_all_servers_and_start_them_with_this_version");
     } else if (frame->cluster_id != self->cluster_id && !MUTANT(foreign_peer_accepted)) {
         refuse(replica, frame, "wrong_cluster",
                "check_the_cluster_name_and_addresses_of_that_replica");
@@ -343,7 +346,8 @@ static void step_messages(struct replica *replica, const struct msg_frame *frame
         /* A request for a read index counts toward a quorum, as a reply does. */
         bool answers = raft_message_is_reply(decoded.message.kind) ||
                        decoded.message.kind == RAFT_MSG_READ_INDEX;
-        if ((answers_too || !answers) && replica__loss_admits(replica, frame, &decoded.message) &&
+        if ((answers_too || !answers) && !replica__old_level_receive(replica, &decoded.message) &&
+            replica__loss_admits(replica, frame, &decoded.message) &&
             !replica__read_index_receive(replica, &decoded.message) &&
             replica__takes(replica, frame, &decoded.message)) {
             if (decoded.message.kind == RAFT_MSG_HEARTBEAT) {

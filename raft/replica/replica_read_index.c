@@ -116,7 +116,7 @@ static void send_request(struct replica *replica, uint64_t now_ns)
 {
     struct follower_reads *reads = &replica->follower_reads;
     const struct peer_seen *leader = replica__seen(replica, replica->status.leader);
-    if (leader == NULL || leader->reads < NODE_LEVEL_V0_3) {
+    if (leader == NULL) {
         refuse(replica, &reads->queued);
         return;
     }

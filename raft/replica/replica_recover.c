@@ -399,7 +399,6 @@ static struct raft_core_options core_options(struct replica *replica)
     core.sole_voter_wait_ticks = options->sole_voter_wait_ticks;
     core.lease_reads = options->lease_reads;
     core.late_ticks_max = REPLICA_LATE_TICKS(options->election_ticks);
-    core.checksum_level = NODE_LEVEL_V0_4;
     /* Larger batches would blur the different points at which replicas flush. */
     core.standby_bytes_max = min_of(core.append_bytes_max / 4, options->flush_log_bytes / 32);
     return core;

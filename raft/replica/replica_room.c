@@ -118,8 +118,7 @@ static void track_exhaustion(struct replica *replica)
     for (uint32_t i = 0; !replica_stores_more(replica) && i < membership->count; i++) {
         const struct peer_seen *seen = replica__seen(replica, membership->members[i].id);
         if (seen != NULL && seen->little_room && replica__is_there(replica, seen)) {
-            /* An older release cannot report it. */
-            replica->follower_exhausted |= seen->disk_exhausted || seen->reads < NODE_LEVEL_V0_4;
+            replica->follower_exhausted |= seen->disk_exhausted;
         }
     }
 }

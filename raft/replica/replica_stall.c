@@ -11,8 +11,6 @@
  *
  * A replica that clients cannot reach *yields*: it gives up leadership as a stalled one does.
  *
- * A peer of version 0.2.0 never reports being slow.
- *
  * A replica is slow after 3 election timeouts, and until 20 after it recovers. It is stalled
  * after 8. A stalled leader chooses the most up-to-date voter, and steps down if the transfer
  * fails. Waiting writes then get LEADER_LOST, and waiting reads NOT_LEADER. Requests that the

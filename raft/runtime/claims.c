@@ -117,8 +117,8 @@ static void note_refusal(const struct claims *claims, struct claim *claim,
 bool claims_admit(struct claims *claims, const struct msg_frame *frame,
                   const struct claim_arrival *arrival)
 {
-    if (!frame->uses_tickets || !claims->has_members) {
-        return !frame->uses_tickets;
+    if (!claims->has_members) {
+        return false;
     }
     const struct raft_member *member = raft_membership_find(&claims->members, frame->from);
     const struct raft_position theirs = {frame->members_index, frame->members_term};

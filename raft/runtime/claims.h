@@ -9,7 +9,7 @@
  * reached once still counts on its open streams if its address becomes unreachable, or is changed by
  * mistake.
  *
- * Frames of versions before 0.4.0 use no tickets, and always count. No I/O; one thread at a time. */
+ * No I/O; one thread at a time. */
 #ifndef RAFT_NODE_CLAIMS_H
 #define RAFT_NODE_CLAIMS_H
 

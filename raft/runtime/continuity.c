@@ -18,9 +18,6 @@ static void prove(struct continuity *continuity, uint64_t stream, uint64_t ticke
 bool continuity_admit(struct continuity *continuity, const struct msg_frame *frame, uint64_t stream,
                       uint64_t ticket, uint64_t now_ns)
 {
-    if (!frame->uses_tickets) {
-        continuity->proven = ticket; /* a peer before 0.4.0 neither echoes nor withholds */
-    }
     if (continuity->term == 0 || stream <= continuity->proven) {
         prove(continuity, frame->echo, ticket);
         prove(continuity, frame->refused_echo, ticket);

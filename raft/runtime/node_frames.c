@@ -48,7 +48,7 @@ static bool is_meant(const struct node *node, const struct msg_frame *frame)
 {
     const struct node_options *self = &node->options;
     return frame->cluster_id == self->cluster_id && frame->group_id == self->group_id &&
-           frame->to == self->replica_id;
+           frame->to == self->replica_id && frame->reads >= NODE_LEVEL_OLDEST_SERVED;
 }
 
 static struct claim_arrival arrival_of(struct node *node, const struct msg_frame *frame,
@@ -183,7 +183,7 @@ bool node__frame_receive(struct node *node, struct node_event *event, uint64_t *
         transport_learn(node->transport, *from, origin->stream);
     }
     /* Also for a sender that is not confirmed: otherwise two peers would wait for each other. */
-    if (origin->stream != NULL && frame.uses_tickets && !node->replica_stopped) {
+    if (origin->stream != NULL && !node->replica_stopped) {
         answer(node, &frame, origin->stream, counts);
     }
     return true;

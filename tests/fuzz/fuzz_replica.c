@@ -121,6 +121,7 @@ static void put_frame(struct harness *harness, struct reader *input, struct buf 
     frame->from = (what & 63) == 60 ? fuzz_number(input) : 2 + what % 2u;
     frame->from_incarnation = (what & 63) == 59 ? 9 : 77;
     frame->to = (what & 63) == 58 ? 2 : 1;
+    frame->reads = (what & 63) == 57 ? NODE_LEVEL_V0_3 : NODE_LEVEL_NEWEST;
     frame->message_count = 1 + (what >> 6) % (uint32_t)MESSAGES_MAX;
     for (uint32_t i = 0; i < frame->message_count; i++) {
         if (fuzz_choice(input, 32) == 31) {

@@ -437,11 +437,9 @@ void replica__loss_tick(struct replica *replica)
         return;
     }
     struct raft_position durable = position_at(replica, status->durable);
-    const struct peer_seen *leader = replica__seen(replica, status->leader);
-    /* A leader of an earlier version reports no commit, so this replica's own must do. */
-    bool uses_own = status->leader == status->id || (leader != NULL && leader->last.index == 0);
-    bool has_goal = uses_own ? replica->sender.committed.term == status->term
-                             : loss->goal.term != 0 && !raft_position_before(durable, loss->goal);
+    bool has_goal = status->leader == status->id
+                        ? replica->sender.committed.term == status->term
+                        : loss->goal.term != 0 && !raft_position_before(durable, loss->goal);
     if (has_goal && !raft_position_before(durable, loss->lost)) {
         log_event(LOG_INFO, "replica.entries_restored",
                   "group=%" PRIu64 " replica=%" PRIu64 " last=%" PRIu64, replica->options.group_id,
@@ -465,8 +463,7 @@ static bool is_best_log(const struct replica *replica, struct raft_position last
     for (uint32_t i = 0; i < membership->count; i++) {
         const struct peer_seen *seen = replica__seen(replica, membership->members[i].id);
         if (is_other_voter(replica, &membership->members[i]) &&
-            (!replica__is_there(replica, seen) || seen->reads < NODE_LEVEL_V0_4 ||
-             raft_position_before(last, seen->last))) {
+            (!replica__is_there(replica, seen) || raft_position_before(last, seen->last))) {
             return false;
         }
     }
@@ -494,7 +491,7 @@ static bool awaits_voter(const struct replica *replica, uint64_t voter, struct r
 }
 
 /* Whether it is too early after the start or an isolation to elect a log that ends at `last` together
- * with the sender of `frame`. A sender that reports no log is of a new group or an earlier version. */
+ * with the sender of `frame`. A sender that reports no log is of a new group. */
 static bool awaits_better_log(const struct replica *replica, const struct msg_frame *frame,
                               struct raft_position last)
 {
@@ -621,6 +618,7 @@ bool replica__loss_admits(struct replica *replica, const struct msg_frame *frame
     case RAFT_MSG_SNAPSHOT_REPLY:
     case RAFT_MSG_READ_INDEX:
     case RAFT_MSG_READ_INDEX_REPLY:
+    case RAFT_MSG_FINISH_UPGRADE:
         break;
     }
     return true;

@@ -262,8 +262,9 @@ static void lie_as_peer(struct stranger *stranger, uint64_t group, uint32_t self
         .from = other,
         .from_incarnation = 7,
         .to = self,
+        .reads = NODE_LEVEL_NEWEST,
     };
-    struct msg_frame lies[9];
+    struct msg_frame lies[10];
     for (size_t i = 0; i < sizeof(lies) / sizeof(lies[0]); i++) {
         lies[i] = truth; /* but for the incarnation, which nobody outside knows */
     }
@@ -276,6 +277,7 @@ static void lie_as_peer(struct stranger *stranger, uint64_t group, uint32_t self
     lies[6].from_incarnation = 0;
     lies[7].empty = true;
     lies[8].version = PEER_VERSION + 1;
+    lies[9].reads = NODE_LEVEL_V0_3;
     for (size_t i = 0; i < sizeof(lies) / sizeof(lies[0]); i++) {
         send_frames(stranger, &lies[i], 1000000 + i);
     }

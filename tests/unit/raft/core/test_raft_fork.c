@@ -68,24 +68,16 @@ static void test_memberships_that_differ_in_their_last_byte_have_different_check
     assert_int_not_equal(raft_entry_checksum(&entry), first);
 }
 
-static void checksums_from_a_later_level(struct raft_core_options *options)
-{
-    options->checksum_level = UINT32_MAX;
-}
-
-static void test_appends_have_checksums_only_from_their_level_on(void **state)
+static void test_appends_have_the_checksum_of_the_previous_entry(void **state)
 {
     (void)state;
-    for (int is_readable = 0; is_readable <= 1; is_readable++) {
-        struct pump *pump = pump_create(3, is_readable ? NULL : checksums_from_a_later_level);
-        pump_elect(pump, 1);
-        pump_commit(pump, 1, "first");
-        pump_drop_wire(pump);
-        (void)pump_propose(pump, 1, "second");
-        assert_int_equal(pump_find(pump, RAFT_MSG_APPEND, 2)->message.checksum,
-                         is_readable ? checksum_of("first") : 0);
-        pump_destroy(pump);
-    }
+    struct pump *pump = pump_create(3, NULL);
+    pump_elect(pump, 1);
+    pump_commit(pump, 1, "first");
+    pump_drop_wire(pump);
+    (void)pump_propose(pump, 1, "second");
+    assert_int_equal(pump_find(pump, RAFT_MSG_APPEND, 2)->message.checksum, checksum_of("first"));
+    pump_destroy(pump);
 }
 
 int main(void)
@@ -95,7 +87,7 @@ int main(void)
         cmocka_unit_test(test_append_replaces_a_forked_entry),
         cmocka_unit_test(test_snapshot_at_a_forked_entry_does_not_commit_it),
         cmocka_unit_test(test_memberships_that_differ_in_their_last_byte_have_different_checksums),
-        cmocka_unit_test(test_appends_have_checksums_only_from_their_level_on),
+        cmocka_unit_test(test_appends_have_the_checksum_of_the_previous_entry),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -1,7 +1,9 @@
-/* A disk as 0.1.0 left it after its first start: the members are in the log's base, without an instance ID. */
+/* A disk as an earlier release left it after its first start. The members are in the log's base,
+ * without their incarnations. */
 #ifndef TESTS_UNIT_RAFT_REPLICA_FIRST_RELEASE_DISK_H
 #define TESTS_UNIT_RAFT_REPLICA_FIRST_RELEASE_DISK_H
 
+#include "proto/node_level.h"
 #include "raft/replica/storage/identity.h"
 #include "raft/wal/wal.h"
 #include "support/node/kv_ask.h"
@@ -14,11 +16,14 @@
 
 #include <cmocka.h>
 
-static inline void make_disk_of_first_release(struct harness *harness, uint32_t slot,
-                                              uint32_t member_count)
+/* At NODE_LEVEL_V0_1, the disk has no instance ID. */
+static inline void make_disk_at_level(struct harness *harness, uint32_t slot, uint32_t member_count,
+                                      uint32_t level)
 {
     const struct vfs *vfs = fake_vfs_vfs(harness_disk(harness, slot));
-    struct raft_membership members = {.count = member_count};
+    uint64_t foundation = level == NODE_LEVEL_V0_1 ? 0 : 0xf0f0;
+    struct raft_membership members = {
+        .count = member_count, .foundation = foundation, .level = level};
     for (uint32_t i = 0; i < member_count; i++) {
         members.members[i] = (struct raft_member){.id = i + 1, .role = RAFT_VOTER};
         snprintf(members.members[i].address, RAFT_ADDRESS_BYTES_MAX, "%s",
@@ -37,9 +42,18 @@ static inline void make_disk_of_first_release(struct harness *harness, uint32_t 
         0);
     wal_recovery_free(&recovery);
     wal_close(wal);
-    struct identity identity = {
-        .cluster_id = 0x5eed, .group_id = 7, .replica_id = slot + 1, .incarnation = 1000 + slot};
+    struct identity identity = {.cluster_id = 0x5eed,
+                                .group_id = 7,
+                                .replica_id = slot + 1,
+                                .incarnation = 1000 + slot,
+                                .foundation = foundation};
     assert_int_equal(identity_store(vfs, HARNESS_DIR, &identity), 0);
+}
+
+static inline void make_disk_of_first_release(struct harness *harness, uint32_t slot,
+                                              uint32_t member_count)
+{
+    make_disk_at_level(harness, slot, member_count, NODE_LEVEL_V0_1);
 }
 
 #endif

@@ -526,9 +526,7 @@ static void test_founding_group_of_the_first_release_is_given_a_foundation(void 
     assert_int_equal(harness_start(harness, 1), 0);
     assert_true(kv_put(harness, "a", "1", LIMIT_NS));
     harness_run_for(harness, 10 * SIM_S);
-    /* The third may still run the release that cannot read of it. */
-    assert_int_equal(status_of(harness, 0).foundation, 0);
-    assert_int_equal(status_of(harness, 0).raft.membership.level, NODE_LEVEL_V0_1);
+    assert_int_not_equal(status_of(harness, 0).foundation, 0);
     assert_int_equal(harness_start(harness, 2), 0);
     harness_run_for(harness, 5 * SIM_S);
     uint64_t foundation = status_of(harness, 0).foundation;
@@ -545,22 +543,21 @@ static void test_founding_group_of_the_first_release_is_given_a_foundation(void 
     harness_destroy(harness);
 }
 
-/* The log of a 0.1.0 group names no incarnations, so only the identity file remembers them. */
-static void test_founding_rolled_back_removal_keeps_the_incarnation(void **state)
+/* Until the leader has logged the incarnations, only the identity file remembers them. The removal
+ * may be rolled back. */
+static void test_founding_uncommitted_removal_keeps_the_incarnation(void **state)
 {
     (void)state;
     struct harness_options options = options_with_kv(6);
     struct harness *harness = harness_create(&options);
-    harness_set_keeps_level(harness, true);
     for (uint32_t slot = 0; slot < 3; slot++) {
-        make_disk_of_first_release(harness, slot, 3);
+        make_disk_at_level(harness, slot, 3, NODE_LEVEL_NEWEST);
     }
     harness_start_all(harness);
-    assert_true(kv_put(harness, "a", "1", LIMIT_NS));
     uint32_t leader = leader_of(harness);
     uint32_t wiped = (leader + 1) % 3;
     uint32_t other = (leader + 2) % 3;
-    harness_run_for(harness, SIM_S);
+    assert_int_equal(status_of(harness, leader).raft.membership.members[wiped].incarnation, 0);
     harness_crash(harness, wiped, FAKE_CRASH_KEEP);
     harness_crash(harness, other, FAKE_CRASH_KEEP);
     struct kv_ask change = {0};
@@ -568,17 +565,6 @@ static void test_founding_rolled_back_removal_keeps_the_incarnation(void **state
     assert_true(kv_ask_wait(harness, &change, LIMIT_NS));
     assert_int_equal(change.error, ERR_LEADER_LOST);
     assert_int_equal(status_of(harness, leader).raft.membership.count, 2);
-
-    /* The other two elect a leader, which rolls the removal back. */
-    harness_crash(harness, leader, FAKE_CRASH_KEEP);
-    assert_int_equal(harness_start(harness, wiped), 0);
-    assert_int_equal(harness_start(harness, other), 0);
-    assert_true(kv_put(harness, "b", "2", LIMIT_NS));
-    harness_crash(harness, wiped, FAKE_CRASH_KEEP);
-    assert_int_equal(harness_start(harness, leader), 0);
-    assert_true(kv_put(harness, "c", "3", LIMIT_NS));
-    assert_int_equal(status_of(harness, leader).raft.membership.count, 3);
-    assert_int_equal(status_of(harness, leader).raft.membership.level, NODE_LEVEL_V0_1);
 
     struct identity identity;
     char why[512];
@@ -593,37 +579,13 @@ static void test_founding_with_older_members_uses_their_level(void **state)
     (void)state;
     struct harness_options options = options_with_kv(1);
     struct harness *harness = harness_create(&options);
-    harness_set_reads(harness, 2, NODE_LEVEL_V0_3);
+    harness_set_reads(harness, 2, NODE_LEVEL_V0_4);
     for (uint32_t slot = 0; slot < 3; slot++) {
         assert_int_equal(harness_start(harness, slot), 0);
     }
     assert_true(kv_put(harness, "a", "1", LIMIT_NS));
     assert_true(harness_run_until(harness, all_are_sound_voters, NULL, LIMIT_NS));
-    assert_int_equal(status_of(harness, 0).raft.membership.level, NODE_LEVEL_V0_3);
-    harness_destroy(harness);
-}
-
-/* Two run the newest version, the third the one before: what is written is for all three. */
-static void test_founding_level_is_what_the_oldest_member_reads(void **state)
-{
-    (void)state;
-    struct harness_options options = options_with_kv(13);
-    struct harness *harness = harness_create(&options);
-    for (uint32_t slot = 0; slot < 3; slot++) {
-        make_disk_of_first_release(harness, slot, 3);
-    }
-    assert_int_equal(harness_start(harness, 0), 0);
-    assert_int_equal(harness_start(harness, 1), 0);
-    assert_true(kv_put(harness, "a", "1", LIMIT_NS)); /* one of them leads */
-    harness_set_reads(harness, 2, NODE_LEVEL_V0_2);
-    assert_int_equal(harness_start(harness, 2), 0);
-    harness_run_for(harness, 10 * SIM_S);
-    assert_int_equal(status_of(harness, 0).raft.membership.level, NODE_LEVEL_V0_2);
-    uint64_t foundation = status_of(harness, 0).foundation;
-    harness_set_reads(harness, 2, NODE_LEVEL_NEWEST);
-    harness_run_for(harness, 10 * SIM_S);
-    assert_int_equal(status_of(harness, 0).raft.membership.level, NODE_LEVEL_NEWEST);
-    assert_one_foundation(harness, foundation);
+    assert_int_equal(status_of(harness, 0).raft.membership.level, NODE_LEVEL_V0_4);
     harness_destroy(harness);
 }
 
@@ -634,7 +596,7 @@ static void test_founding_level_is_kept_until_the_upgrade_is_finished(void **sta
     struct harness_options options = options_with_kv(14);
     struct harness *harness = harness_create(&options);
     for (uint32_t slot = 0; slot < 3; slot++) {
-        make_disk_of_first_release(harness, slot, 3);
+        make_disk_at_level(harness, slot, 3, NODE_LEVEL_V0_4);
     }
     assert_int_equal(harness_start(harness, 0), 0);
     assert_int_equal(harness_start(harness, 1), 0);
@@ -642,7 +604,7 @@ static void test_founding_level_is_kept_until_the_upgrade_is_finished(void **sta
     harness_set_keeps_level(harness, true);
     assert_int_equal(harness_start(harness, 2), 0);
     harness_run_for(harness, 10 * SIM_S);
-    assert_int_equal(status_of(harness, 0).raft.membership.level, NODE_LEVEL_V0_1);
+    assert_int_equal(status_of(harness, 0).raft.membership.level, NODE_LEVEL_V0_4);
     assert_true(leader_of(harness) != 2);
     replica_finish_upgrade(harness_replica(harness, leader_of(harness)));
     harness_run_for(harness, 10 * SIM_S);
@@ -732,9 +694,8 @@ int main(void)
         cmocka_unit_test(
             test_founding_given_the_log_of_a_former_group_survives_a_crash_at_every_step),
         cmocka_unit_test(test_founding_group_of_the_first_release_is_given_a_foundation),
-        cmocka_unit_test(test_founding_rolled_back_removal_keeps_the_incarnation),
+        cmocka_unit_test(test_founding_uncommitted_removal_keeps_the_incarnation),
         cmocka_unit_test(test_founding_with_older_members_uses_their_level),
-        cmocka_unit_test(test_founding_level_is_what_the_oldest_member_reads),
         cmocka_unit_test(test_founding_level_is_kept_until_the_upgrade_is_finished),
         cmocka_unit_test(test_founding_two_that_are_given_an_old_log_elect_nobody),
         cmocka_unit_test(test_founding_removal_that_costs_the_majority_is_refused),

@@ -521,13 +521,14 @@ static void test_image_without_an_instance_id_catches_up(void **state)
         struct harness_options options = harness_options_default(seed);
         options.machine = kv_machine_for_harness();
         struct harness *harness = harness_create(&options);
-        harness_set_keeps_level(harness, true);
+        struct fake_vfs *images[MEMBERS];
         for (uint32_t slot = 0; slot < MEMBERS; slot++) {
             make_disk_of_first_release(harness, slot, MEMBERS);
+            images[slot] = fake_vfs_clone(harness_disk(harness, slot));
         }
         struct group group = start_group_in(harness, seed);
-        replica_finish_upgrade(harness_replica(harness, group.leader));
-        harness_run_for(harness, 2 * SIM_S);
+        destroy_images(&group);
+        memcpy(group.images, images, sizeof(images));
         assert_int_not_equal(status_of(&group, group.other).raft.membership.foundation, 0);
         put_new(&group);
         revert(&group, group.follower);

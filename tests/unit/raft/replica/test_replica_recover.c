@@ -213,7 +213,7 @@ static void make_leader(struct harness *harness, uint32_t slot)
     assert_int_equal(harness_wait_leader(harness, LIMIT_NS), slot);
 }
 
-/* Replicas that learn the log time only from entries and snapshots, as under a leader of version 0.2. */
+/* Replicas that learn the log time only from entries and snapshots. */
 static struct harness *group_without_time_in_frames(uint64_t seed, uint32_t slots, bool short_log)
 {
     struct harness_options options = harness_options_default(seed);

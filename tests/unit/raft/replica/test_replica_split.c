@@ -203,45 +203,24 @@ static void assert_stops_when_connected(struct group *group)
     assert_others_serve(group);
 }
 
-static void draw_instance_id(struct group *group)
-{
-    assert_int_equal(status_of(group, FIRST).foundation, 0);
-    replica_finish_upgrade(harness_replica(group->harness, FIRST));
-    harness_run_for(group->harness, 2 * SIM_S);
-    assert_int_not_equal(status_of(group, FIRST).foundation, 0);
-}
-
-static void revert_to_first_release(uint64_t seed, bool finalizes_group, bool finalizes_image)
-{
-    struct harness *harness = create_only_voter(seed);
-    harness_set_keeps_level(harness, true);
-    make_disk_of_first_release(harness, FIRST, 1);
-    struct group group = grow_group_in(harness, seed);
-    if (finalizes_group) {
-        draw_instance_id(&group);
-    }
-    revert_and_fork(&group, seed);
-    if (finalizes_image) {
-        draw_instance_id(&group);
-    }
-    assert_stops_when_connected(&group);
-    end_group(&group);
-}
-
-static void test_image_without_an_instance_id_stops(void **state)
-{
-    (void)state;
-    for (uint64_t seed = 1; seed <= SEEDS; seed++) {
-        revert_to_first_release(seed, true, false);
-    }
-}
-
+/* A disk of 0.1.0 has no instance ID, so the group and the fork each draw one. */
 static void test_image_that_draws_its_own_instance_id_stops(void **state)
 {
     (void)state;
-    for (uint64_t seed = 2; seed <= SEEDS; seed += 2) { /* silent learners would prevent it */
-        revert_to_first_release(seed, true, true);
-        revert_to_first_release(seed, false, true);
+    for (uint64_t seed = 1; seed <= SEEDS; seed++) {
+        struct harness *harness = create_only_voter(seed);
+        make_disk_of_first_release(harness, FIRST, 1);
+        struct fake_vfs *image = fake_vfs_clone(harness_disk(harness, FIRST));
+        struct group group = grow_group_in(harness, seed);
+        fake_vfs_destroy(group.images[FIRST]);
+        group.images[FIRST] = image;
+        revert_and_fork(&group, seed);
+        harness_run_for(harness, SIM_S);
+        assert_int_not_equal(status_of(&group, FIRST).foundation, 0);
+        assert_int_not_equal(status_of(&group, FIRST).foundation,
+                             status_of(&group, group.other).foundation);
+        assert_stops_when_connected(&group);
+        end_group(&group);
     }
 }
 
@@ -314,7 +293,6 @@ int main(void)
         cmocka_unit_test(test_commit_of_a_former_only_voter_blocks_no_election),
         cmocka_unit_test(test_shrunk_group_serves_beside_its_removed_members),
         cmocka_unit_test(test_former_only_voter_does_not_stop_the_current_one),
-        cmocka_unit_test(test_image_without_an_instance_id_stops),
         cmocka_unit_test(test_image_that_draws_its_own_instance_id_stops),
         cmocka_unit_test(test_fork_with_a_compacted_membership_change_stops),
         cmocka_unit_test(test_image_of_a_replaced_disk_stops),

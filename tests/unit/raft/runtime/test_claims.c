@@ -65,8 +65,6 @@ static void test_only_the_last_process_at_the_address_counts(void **state)
     assert_false(admit(OURS, ORIGINAL, CLAIM_AT_ADDRESS));
     frame.refused_echo = RESTARTED;
     assert_true(admit(RESTARTED, 0, CLAIM_UNVERIFIED));
-    frame = (struct msg_frame){.from = 3}; /* an earlier version */
-    assert_true(admit(RESTARTED, 0, CLAIM_UNVERIFIED));
 }
 
 static void test_copy_is_named_while_it_runs(void **state)

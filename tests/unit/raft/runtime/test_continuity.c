@@ -121,13 +121,6 @@ static void test_second_voter_needs_proofs_once_it_is_committed(void **state)
     assert_false(admits(NEWER + 1, 0));
 }
 
-static void test_peer_of_an_earlier_version_needs_no_proof(void **state)
-{
-    (void)state;
-    const struct msg_frame frame = {.uses_tickets = false};
-    assert_true(continuity_admit(&continuity, &frame, NEW, now.ticket, now.now_ns));
-}
-
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -138,7 +131,6 @@ int main(void)
         cmocka_unit_test_setup(test_new_term_releases_the_frames, set_up),
         cmocka_unit_test_setup(test_only_voter_needs_no_proof, set_up),
         cmocka_unit_test_setup(test_second_voter_needs_proofs_once_it_is_committed, set_up),
-        cmocka_unit_test_setup(test_peer_of_an_earlier_version_needs_no_proof, set_up),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
