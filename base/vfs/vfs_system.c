@@ -12,6 +12,7 @@
 
 #include "base/assert.h"
 #include "base/clock.h"
+#include "base/containers/array.h"
 #include "base/log.h"
 #include "base/metrics.h"
 
@@ -263,21 +264,6 @@ static int compare_names(const void *a, const void *b)
     return strcmp(*(char *const *)a, *(char *const *)b);
 }
 
-struct name_list {
-    char **names;
-    size_t count;
-    size_t capacity;
-};
-
-static void names_add(struct name_list *list, const char *name)
-{
-    if (list->count == list->capacity) {
-        list->capacity = list->capacity == 0 ? 16 : list->capacity * 2;
-        list->names = mem_realloc(list->names, list->capacity * sizeof(list->names[0]));
-    }
-    list->names[list->count++] = mem_strdup(name);
-}
-
 static int system_list(void *context, const char *path,
                        void (*each)(void *each_context, const char *name), void *each_context)
 {
@@ -286,7 +272,7 @@ static int system_list(void *context, const char *path,
     if (directory == NULL) {
         return error_of("list", path, errno);
     }
-    struct name_list list = {NULL, 0, 0};
+    ARRAY(char *) names = {0};
     int error = 0;
     for (;;) {
         errno = 0; /* readdir() tells the end from an error by errno alone */
@@ -298,21 +284,21 @@ static int system_list(void *context, const char *path,
             break;
         }
         if (strcmp(entry->d_name, ".") != 0 && strcmp(entry->d_name, "..") != 0) {
-            names_add(&list, entry->d_name);
+            ARRAY_PUSH(&names, mem_strdup(entry->d_name));
         }
     }
     closedir(directory);
-    if (list.count > 0) {
-        qsort(list.names, list.count, sizeof(list.names[0]), compare_names);
+    if (names.count > 0) {
+        qsort(names.items, names.count, sizeof(names.items[0]), compare_names);
     }
     /* Called after the directory is closed, so that `each` may remove what it is told of. */
-    for (size_t i = 0; i < list.count; i++) {
+    for (size_t i = 0; i < names.count; i++) {
         if (error == 0) {
-            each(each_context, list.names[i]);
+            each(each_context, names.items[i]);
         }
-        free(list.names[i]);
+        free(names.items[i]);
     }
-    free(list.names);
+    ARRAY_DEINIT(&names);
     return error;
 }
 

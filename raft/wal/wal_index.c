@@ -15,38 +15,17 @@ void wal_index_init(struct wal_index *index, struct raft_position base)
 
 void wal_index_deinit(struct wal_index *index)
 {
-    free(index->points);
-    free(index->term_runs);
+    ARRAY_DEINIT(&index->points);
+    ARRAY_DEINIT(&index->term_runs);
     *index = (struct wal_index){0};
-}
-
-static void wal_index_push_point(struct wal_index *index, struct wal_point point)
-{
-    if (index->point_count == index->point_capacity) {
-        index->point_capacity = index->point_capacity == 0 ? 64 : 2 * index->point_capacity;
-        index->points =
-            mem_realloc(index->points, index->point_capacity * sizeof(index->points[0]));
-    }
-    index->points[index->point_count++] = point;
-}
-
-static void wal_index_push_term_run(struct wal_index *index, struct raft_position run)
-{
-    if (index->term_run_count == index->term_run_capacity) {
-        index->term_run_capacity =
-            index->term_run_capacity == 0 ? 16 : 2 * index->term_run_capacity;
-        index->term_runs =
-            mem_realloc(index->term_runs, index->term_run_capacity * sizeof(index->term_runs[0]));
-    }
-    index->term_runs[index->term_run_count++] = run;
 }
 
 static bool wal_index_needs_point(const struct wal_index *index, uint64_t sequence, uint64_t offset)
 {
-    if (index->point_wanted || index->point_count == 0) {
+    if (index->point_wanted || index->points.count == 0) {
         return true;
     }
-    const struct wal_point *newest = &index->points[index->point_count - 1];
+    const struct wal_point *newest = &index->points.items[index->points.count - 1];
     return newest->sequence != sequence || offset - newest->offset >= WAL_INDEX_POINT_BYTES;
 }
 
@@ -56,12 +35,12 @@ void wal_index_append(struct wal_index *index, struct raft_position position, ui
     ASSERT_CMP(position.index, >, index->last.index);
     ASSERT_CMP(position.term, >=, index->last.term);
     if (wal_index_needs_point(index, sequence, offset)) {
-        wal_index_push_point(index, (struct wal_point){position.index, sequence, offset});
+        ARRAY_PUSH(&index->points, (struct wal_point){position.index, sequence, offset});
         index->point_wanted = false;
     }
-    if (index->term_run_count == 0 ||
-        index->term_runs[index->term_run_count - 1].term != position.term) {
-        wal_index_push_term_run(index, position);
+    if (index->term_runs.count == 0 ||
+        index->term_runs.items[index->term_runs.count - 1].term != position.term) {
+        ARRAY_PUSH(&index->term_runs, position);
     }
     index->last = position;
 }
@@ -70,10 +49,10 @@ void wal_index_append(struct wal_index *index, struct raft_position position, ui
 static size_t wal_index_points_below(const struct wal_index *index, uint64_t bound)
 {
     size_t low = 0;
-    size_t high = index->point_count;
+    size_t high = index->points.count;
     while (low < high) {
         size_t middle = low + (high - low) / 2;
-        if (index->points[middle].index < bound) {
+        if (index->points.items[middle].index < bound) {
             low = middle + 1;
         } else {
             high = middle;
@@ -85,10 +64,10 @@ static size_t wal_index_points_below(const struct wal_index *index, uint64_t bou
 static size_t wal_index_runs_below(const struct wal_index *index, uint64_t bound)
 {
     size_t low = 0;
-    size_t high = index->term_run_count;
+    size_t high = index->term_runs.count;
     while (low < high) {
         size_t middle = low + (high - low) / 2;
-        if (index->term_runs[middle].index < bound) {
+        if (index->term_runs.items[middle].index < bound) {
             low = middle + 1;
         } else {
             high = middle;
@@ -105,9 +84,9 @@ void wal_index_truncate(struct wal_index *index, uint64_t from)
     }
     uint64_t term = wal_index_term_at(index, from - 1);
     if (!MUTANT(wal_index_keeps_truncated_entries)) {
-        index->point_count = wal_index_points_below(index, from);
+        index->points.count = wal_index_points_below(index, from);
     }
-    index->term_run_count = wal_index_runs_below(index, from);
+    index->term_runs.count = wal_index_runs_below(index, from);
     index->last = (struct raft_position){from - 1, term};
     index->point_wanted = true;
 }
@@ -127,16 +106,17 @@ void wal_index_compact(struct wal_index *index, struct raft_position base)
     size_t dropped = wal_index_points_below(index, base.index + 2);
     ASSERT_CMP(dropped, >, 0);
     dropped--;
-    index->point_count -= dropped;
-    memmove(index->points, index->points + dropped, index->point_count * sizeof(index->points[0]));
+    index->points.count -= dropped;
+    memmove(index->points.items, index->points.items + dropped,
+            index->points.count * sizeof(index->points.items[0]));
 
     size_t runs_dropped = wal_index_runs_below(index, base.index + 2);
     ASSERT_CMP(runs_dropped, >, 0);
     runs_dropped--;
-    index->term_run_count -= runs_dropped;
-    memmove(index->term_runs, index->term_runs + runs_dropped,
-            index->term_run_count * sizeof(index->term_runs[0]));
-    index->term_runs[0] = (struct raft_position){base.index + 1, first_term};
+    index->term_runs.count -= runs_dropped;
+    memmove(index->term_runs.items, index->term_runs.items + runs_dropped,
+            index->term_runs.count * sizeof(index->term_runs.items[0]));
+    index->term_runs.items[0] = (struct raft_position){base.index + 1, first_term};
     index->base = base;
 }
 
@@ -144,8 +124,8 @@ void wal_index_reset(struct wal_index *index, struct raft_position base)
 {
     index->base = base;
     index->last = base;
-    index->point_count = 0;
-    index->term_run_count = 0;
+    index->points.count = 0;
+    index->term_runs.count = 0;
     index->point_wanted = true;
 }
 
@@ -158,7 +138,7 @@ uint64_t wal_index_term_at(const struct wal_index *index, uint64_t entry_index)
         return 0;
     }
     size_t below = wal_index_runs_below(index, entry_index + 1);
-    return below == 0 ? 0 : index->term_runs[below - 1].term;
+    return below == 0 ? 0 : index->term_runs.items[below - 1].term;
 }
 
 struct wal_point wal_index_find(const struct wal_index *index, uint64_t entry_index,
@@ -168,6 +148,6 @@ struct wal_point wal_index_find(const struct wal_index *index, uint64_t entry_in
     ASSERT_CMP(entry_index, <=, index->last.index);
     size_t below = wal_index_points_below(index, entry_index + 1);
     ASSERT_CMP(below, >, 0);
-    *until = below < index->point_count ? index->points[below].index - 1 : index->last.index;
-    return index->points[below - 1];
+    *until = below < index->points.count ? index->points.items[below].index - 1 : index->last.index;
+    return index->points.items[below - 1];
 }

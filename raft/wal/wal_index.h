@@ -9,6 +9,7 @@
 #ifndef RAFT_WAL_WAL_INDEX_H
 #define RAFT_WAL_WAL_INDEX_H
 
+#include "base/containers/array.h"
 #include "raft/core/types.h"
 
 #define WAL_INDEX_POINT_BYTES                                                                      \
@@ -23,12 +24,8 @@ struct wal_point {
 struct wal_index {
     struct raft_position base;
     struct raft_position last; /* == base when empty */
-    struct wal_point *points;
-    size_t point_count;
-    size_t point_capacity;
-    struct raft_position *term_runs;
-    size_t term_run_count;
-    size_t term_run_capacity;
+    ARRAY(struct wal_point) points;
+    ARRAY(struct raft_position) term_runs;
     bool point_wanted; /* invariant 2 would break without a point at the next entry */
 };
 

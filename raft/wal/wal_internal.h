@@ -55,12 +55,9 @@ struct wal {
     pthread_mutex_t lock; /* everything below */
     int failed;           /* the first final error; 0: none */
     struct wal_index index;
-    struct wal_segment **segments; /* by ascending, consecutive sequence; the last one is active */
-    size_t segment_count;
-    size_t segment_capacity;
-    struct wal_segment **retired; /* not part of the log any more, still held by a reader */
-    size_t retired_count;
-    size_t retired_capacity;
+    /* By ascending, consecutive sequence; the last one is active. */
+    ARRAY(struct wal_segment *) segments;
+    ARRAY(struct wal_segment *) retired; /* not part of the log any more, still held by a reader */
     uint64_t sync_bytes_mean; /* moving average */
     struct wal_spare spares[WAL_SPARES_MAX];
     uint32_t spare_count;
@@ -152,9 +149,7 @@ struct wal_replay {
     uint64_t missing_until; /* entries (base, missing_until] are not here, and must turn out dead */
     uint64_t base_term;     /* of the entry now at the base's index */
     struct raft_hard_state hard_state;
-    struct raft_membership *memberships;
-    size_t membership_count;
-    size_t membership_capacity;
+    ARRAY(struct raft_membership) memberships;
     uint32_t *tail_sizes; /* payloads of the newest entries, [tail_head, tail_end) */
     size_t tail_head;
     size_t tail_end;

@@ -4,17 +4,11 @@
 
 #include "raft/wal/wal_internal.h"
 
-struct wal_numbers {
-    uint64_t *numbers;
-    size_t count;
-    size_t capacity;
-};
-
 struct wal_opening {
     struct wal *wal;
-    struct wal_numbers segments; /* ascending, as the directory lists them in byte order */
-    struct wal_numbers spares;
-    struct wal_numbers makings;
+    ARRAY(uint64_t) segments; /* ascending, as the directory lists them in byte order */
+    ARRAY(uint64_t) spares;
+    ARRAY(uint64_t) makings;
     struct wal_stream stream;
     struct wal_replay replay;
     struct wal_segment *dropped; /* the last file, when it turns out not to be part of the log */

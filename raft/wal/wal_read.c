@@ -28,10 +28,8 @@ struct wal_reading {
     uint64_t to_max;
     uint64_t bytes_max;
     uint64_t bytes;
-    struct raft_entry *entries;
-    size_t count;
-    size_t capacity;
-    /* Payloads of entries [batch_from, count) lie in `batch` until they move to one shared blob. */
+    ARRAY(struct raft_entry) entries;
+    /* Payloads of entries from `batch_from` on lie in `batch` until they move to one shared blob. */
     struct buf batch;
     size_t batch_from;
 };
@@ -47,10 +45,10 @@ static int wal_walk_begin(struct wal_reading *reading, struct wal_walk *walk)
         error = ERR_NOT_FOUND;
     } else {
         struct wal_point point = wal_index_find(&wal->index, reading->next, &walk->until);
-        uint64_t first = wal->segments[0]->header.sequence;
+        uint64_t first = wal->segments.items[0]->header.sequence;
         ASSERT_CMP(point.sequence, >=, first);
-        ASSERT_CMP(point.sequence - first, <, wal->segment_count);
-        walk->segment = wal->segments[point.sequence - first];
+        ASSERT_CMP(point.sequence - first, <, wal->segments.count);
+        walk->segment = wal->segments.items[point.sequence - first];
         walk->segment->reader_count++;
         walk->offset = point.offset;
         walk->limit = walk->segment->end;
@@ -80,13 +78,13 @@ static int wal_read_corrupt(const struct wal_reading *reading, const struct wal_
 static void wal_batch_close(struct wal_reading *reading)
 {
     if (reading->batch.size == 0) {
-        reading->batch_from = reading->count;
+        reading->batch_from = reading->entries.count;
         return;
     }
     struct blob *blob = blob_copy(buf_view(&reading->batch));
     const uint8_t *at = blob_view(blob).data;
-    for (size_t i = reading->batch_from; i < reading->count; i++) {
-        struct raft_entry *entry = &reading->entries[i];
+    for (size_t i = reading->batch_from; i < reading->entries.count; i++) {
+        struct raft_entry *entry = &reading->entries.items[i];
         if (entry->data.size > 0) {
             entry->data.data = at;
             entry->owner = blob_ref(blob);
@@ -95,19 +93,13 @@ static void wal_batch_close(struct wal_reading *reading)
     }
     blob_unref(blob);
     buf_clear(&reading->batch);
-    reading->batch_from = reading->count;
+    reading->batch_from = reading->entries.count;
 }
 
 static struct raft_entry *wal_reading_push(struct wal_reading *reading)
 {
-    if (reading->count == reading->capacity) {
-        reading->capacity = reading->capacity == 0 ? 64 : 2 * reading->capacity;
-        reading->entries =
-            mem_realloc(reading->entries, reading->capacity * sizeof(reading->entries[0]));
-    }
-    struct raft_entry *entry = &reading->entries[reading->count++];
-    *entry = (struct raft_entry){0};
-    return entry;
+    ARRAY_PUSH(&reading->entries, (struct raft_entry){0});
+    return &reading->entries.items[reading->entries.count - 1];
 }
 
 /* A payload that fits the window goes through the batch; a larger one is read into its own blob. */
@@ -156,14 +148,14 @@ static int wal_payload_large(struct wal_reading *reading, const struct wal_walk 
     struct raft_entry *entry = wal_reading_push(reading);
     entry->data = bytes_of(data, header->payload_bytes);
     entry->owner = blob;
-    reading->batch_from = reading->count;
+    reading->batch_from = reading->entries.count;
     return 0;
 }
 
 static bool wal_reading_full(const struct wal_reading *reading, uint64_t payload_bytes)
 {
     uint64_t bytes = payload_bytes + RAFT_ENTRY_OVERHEAD_BYTES;
-    return reading->count > 0 &&
+    return reading->entries.count > 0 &&
            (reading->bytes >= reading->bytes_max || bytes > reading->bytes_max - reading->bytes);
 }
 
@@ -202,7 +194,7 @@ static int wal_walk_record(struct wal_reading *reading, struct wal_walk *walk, u
         if (error != 0) {
             return error;
         }
-        struct raft_entry *entry = &reading->entries[reading->count - 1];
+        struct raft_entry *entry = &reading->entries.items[reading->entries.count - 1];
         entry->position = (struct raft_position){header.index, header.term};
         entry->kind = (enum raft_entry_kind)header.kind;
         reading->bytes += raft_entry_bytes(entry);
@@ -258,16 +250,16 @@ int wal_read(struct wal *wal, uint64_t from, uint64_t to_max, uint64_t bytes_max
     wal_batch_close(&reading);
     buf_deinit(&reading.batch);
     wal__stream_deinit(&reading.stream);
-    if (error == ERR_NOT_FOUND && reading.count > 0) {
+    if (error == ERR_NOT_FOUND && reading.entries.count > 0) {
         error = 0; /* the log ends, or was compacted or truncated meanwhile: what was read
                            stands */
     }
     if (error != 0) {
-        wal_entries_free(reading.entries, reading.count);
+        wal_entries_free(reading.entries.items, reading.entries.count);
         return error;
     }
-    *entries = reading.entries;
-    *count = reading.count;
+    *entries = reading.entries.items;
+    *count = reading.entries.count;
     return 0;
 }
 

@@ -19,15 +19,6 @@
 
 #define WAL_ADVICE "Nothing was changed"
 
-static void wal_numbers_push(struct wal_numbers *list, uint64_t number)
-{
-    if (list->count == list->capacity) {
-        list->capacity = list->capacity == 0 ? 16 : 2 * list->capacity;
-        list->numbers = mem_realloc(list->numbers, list->capacity * sizeof(list->numbers[0]));
-    }
-    list->numbers[list->count++] = number;
-}
-
 int wal__refuse(struct wal_opening *opening, int error, const char *name, uint64_t offset,
                 const char *what)
 {
@@ -55,11 +46,11 @@ static void wal_opening_name(void *context, const char *name)
         return;
     }
     if (wal__name_parse(name, WAL_SEGMENT_SUFFIX, &number)) {
-        wal_numbers_push(&opening->segments, number);
+        ARRAY_PUSH(&opening->segments, number);
     } else if (wal__name_parse(name, WAL_SPARE_SUFFIX, &number)) {
-        wal_numbers_push(&opening->spares, number);
+        ARRAY_PUSH(&opening->spares, number);
     } else if (wal__name_parse(name, WAL_MAKING_SUFFIX, &number)) {
-        wal_numbers_push(&opening->makings, number);
+        ARRAY_PUSH(&opening->makings, number);
     }
 }
 
@@ -110,7 +101,7 @@ static int wal_opening_fresh_check(struct wal_opening *opening)
     if (opening->segments.count == 0) {
         return 0;
     }
-    bool never_finished = opening->segments.count == 1 && opening->segments.numbers[0] == 1;
+    bool never_finished = opening->segments.count == 1 && opening->segments.items[0] == 1;
     if (never_finished) {
         bool valid;
         int error = wal__opening_segment(opening, 1, &valid);
@@ -127,7 +118,7 @@ static int wal_opening_fresh_check(struct wal_opening *opening)
             never_finished =
                 wal__segment_begins(segment) && (!check.valid || wal_group_is_mark(&check.header));
             opening->dropped = wal__active(opening->wal);
-            opening->wal->segment_count = 0;
+            opening->wal->segments.count = 0;
         }
     }
     return never_finished || MUTANT(wal_missing_base_ignored)
@@ -208,11 +199,11 @@ void wal_close(struct wal *wal)
     if (wal == NULL) {
         return;
     }
-    for (size_t i = 0; i < wal->segment_count; i++) {
-        wal__segment_destroy(wal, wal->segments[i]);
+    for (size_t i = 0; i < wal->segments.count; i++) {
+        wal__segment_destroy(wal, wal->segments.items[i]);
     }
-    for (size_t i = 0; i < wal->retired_count; i++) {
-        wal__segment_destroy(wal, wal->retired[i]);
+    for (size_t i = 0; i < wal->retired.count; i++) {
+        wal__segment_destroy(wal, wal->retired.items[i]);
     }
     for (uint32_t i = 0; i < wal->spare_count; i++) {
         (void)wal->vfs->close(wal->vfs->context, wal->spares[i].file);
@@ -220,8 +211,8 @@ void wal_close(struct wal *wal)
     wal_index_deinit(&wal->index);
     buf_deinit(&wal->staging);
     pthread_mutex_destroy(&wal->lock);
-    free(wal->segments);
-    free(wal->retired);
+    ARRAY_DEINIT(&wal->segments);
+    ARRAY_DEINIT(&wal->retired);
     free(wal->dir);
     free(wal);
 }
@@ -237,14 +228,14 @@ static int wal_opening_tell(struct wal_opening *opening, bool fresh, struct wal_
     out->membership = wal->membership;
     out->last = wal->index.last;
     out->torn_bytes_cut = opening->torn_bytes;
-    out->term_run_count = wal->index.term_run_count;
+    out->term_run_count = wal->index.term_runs.count;
     if (out->term_run_count > 0) {
         out->term_runs =
-            mem_dup(wal->index.term_runs, out->term_run_count * sizeof(out->term_runs[0]));
+            mem_dup(wal->index.term_runs.items, out->term_run_count * sizeof(out->term_runs[0]));
     }
-    out->memberships = replay->memberships;
-    out->membership_count = replay->membership_count;
-    replay->memberships = NULL;
+    out->memberships = replay->memberships.items;
+    out->membership_count = replay->memberships.count;
+    replay->memberships.items = NULL;
     out->checksums = replay->checksums.items;
     out->checksum_count = replay->checksums.count;
     replay->checksums.items = NULL;
@@ -304,16 +295,16 @@ int wal_open(const struct vfs *vfs, const char *dir, const struct wal_options *o
     wal__stream_deinit(&opening.stream);
     wal__replay_deinit(&opening.replay);
     wal__segment_destroy(opening.wal, opening.dropped);
-    free(opening.segments.numbers);
-    free(opening.spares.numbers);
-    free(opening.makings.numbers);
+    ARRAY_DEINIT(&opening.segments);
+    ARRAY_DEINIT(&opening.spares);
+    ARRAY_DEINIT(&opening.makings);
     if (error != 0) {
         wal_recovery_free(recovery);
         wal_close(opening.wal);
         return error;
     }
     LOG_DBG("wal.opened", "dir=%s base=%" PRIu64 " last=%" PRIu64 " segments=%zu", dir,
-            recovery->base.index, recovery->last.index, opening.wal->segment_count);
+            recovery->base.index, recovery->last.index, opening.wal->segments.count);
     *out = opening.wal;
     return 0;
 }

@@ -94,7 +94,7 @@ static int wal_opening_unfinished_reset(struct wal_opening *opening)
         return wal__refuse(opening, ERR_CORRUPT, WAL_BASE_NAME, 0,
                            "the file is older than the segments beside it");
     }
-    wal->segment_count--;
+    wal->segments.count--;
     opening->dropped = segment;
     return 0;
 }
@@ -105,7 +105,7 @@ int wal__opening_segments(struct wal_opening *opening, uint64_t first_sequence)
 {
     uint64_t expected = first_sequence;
     for (size_t i = 0; i < opening->segments.count; i++) {
-        uint64_t sequence = opening->segments.numbers[i];
+        uint64_t sequence = opening->segments.items[i];
         bool is_last = i + 1 == opening->segments.count;
         if (sequence < first_sequence) {
             continue;
@@ -132,8 +132,8 @@ int wal__opening_segments(struct wal_opening *opening, uint64_t first_sequence)
         expected++;
     }
     size_t count = opening->segments.count;
-    if (count == 0 || opening->segments.numbers[count - 1] < first_sequence ||
-        opening->segments.numbers[count - 1] >= expected) {
+    if (count == 0 || opening->segments.items[count - 1] < first_sequence ||
+        opening->segments.items[count - 1] >= expected) {
         return wal__refuse_segment(opening, ERR_CORRUPT, expected, 0, "the segment is missing");
     }
     return 0;
@@ -308,12 +308,12 @@ int wal__opening_log(struct wal_opening *opening, const struct wal_base *base,
 {
     struct wal *wal = opening->wal;
     wal__replay_init(&opening->replay, base, &wal->index, tail_bytes_max,
-                     wal->segments[0]->header.start);
+                     wal->segments.items[0]->header.start);
     opening->replay.entry_checksum = wal->options.entry_checksum;
-    for (size_t i = 0; i < wal->segment_count; i++) {
-        struct wal_segment *segment = wal->segments[i];
-        int error = i + 1 < wal->segment_count
-                        ? wal_opening_sealed(opening, segment, &wal->segments[i + 1]->header)
+    for (size_t i = 0; i < wal->segments.count; i++) {
+        struct wal_segment *segment = wal->segments.items[i];
+        int error = i + 1 < wal->segments.count
+                        ? wal_opening_sealed(opening, segment, &wal->segments.items[i + 1]->header)
                         : wal_opening_last(opening, segment);
         if (error != 0) {
             return error;

@@ -138,13 +138,13 @@ int wal__opening_spares(struct wal_opening *opening)
 {
     struct wal *wal = opening->wal;
     for (size_t i = 0; i < opening->makings.count; i++) {
-        int error = wal_opening_remove(opening, opening->makings.numbers[i], WAL_MAKING_SUFFIX);
+        int error = wal_opening_remove(opening, opening->makings.items[i], WAL_MAKING_SUFFIX);
         if (error != 0) {
             return error;
         }
     }
     for (size_t i = 0; i < opening->spares.count; i++) {
-        uint64_t number = opening->spares.numbers[i];
+        uint64_t number = opening->spares.items[i];
         wal->next_spare_number =
             number >= wal->next_spare_number ? number + 1 : wal->next_spare_number;
         int error = wal_opening_spare(opening, number);
@@ -178,7 +178,7 @@ static int wal_opening_leftovers(struct wal_opening *opening, uint64_t first_seq
 {
     int error = 0;
     for (size_t i = 0; i < opening->segments.count && error == 0; i++) {
-        uint64_t number = opening->segments.numbers[i];
+        uint64_t number = opening->segments.items[i];
         if (number < first_sequence) {
             struct vfs_file *file;
             error = wal__opening_file(opening, number, WAL_SEGMENT_SUFFIX, &file);
@@ -205,8 +205,8 @@ int wal__opening_settle(struct wal_opening *opening, uint64_t first_sequence)
     int error = MUTANT(wal_recovery_skips_directory_sync)
                     ? 0
                     : wal->vfs->sync_dir(wal->vfs->context, wal->dir);
-    for (size_t i = 0; i < wal->segment_count && error == 0; i++) {
-        error = wal_opening_repair_header(opening, wal->segments[i]);
+    for (size_t i = 0; i < wal->segments.count && error == 0; i++) {
+        error = wal_opening_repair_header(opening, wal->segments.items[i]);
     }
     if (error == 0) {
         error = wal_opening_settle_active(opening);

@@ -27,10 +27,9 @@ void wal__replay_init(struct wal_replay *replay, const struct wal_base *base,
 
 void wal__replay_deinit(struct wal_replay *replay)
 {
-    free(replay->memberships);
+    ARRAY_DEINIT(&replay->memberships);
     free(replay->tail_sizes);
     ARRAY_DEINIT(&replay->checksums);
-    replay->memberships = NULL;
     replay->tail_sizes = NULL;
 }
 
@@ -89,9 +88,9 @@ static int wal_replay_truncate(struct wal_replay *replay, uint64_t from, uint64_
         wal_replay_tail_truncate(replay, index->last.index - live_from + 1);
         wal_index_truncate(index, live_from);
     }
-    while (replay->membership_count > 0 &&
-           replay->memberships[replay->membership_count - 1].position.index >= from) {
-        replay->membership_count--;
+    while (replay->memberships.count > 0 &&
+           replay->memberships.items[replay->memberships.count - 1].position.index >= from) {
+        replay->memberships.count--;
     }
     if (replay->missing_until >= from) {
         replay->missing_until = from - 1;
@@ -118,18 +117,12 @@ static int wal_replay_membership(struct wal_replay *replay, struct wal_stream *s
     if (error != 0) {
         return error;
     }
-    if (replay->membership_count == replay->membership_capacity) {
-        replay->membership_capacity =
-            replay->membership_capacity == 0 ? 4 : 2 * replay->membership_capacity;
-        replay->memberships = mem_realloc(replay->memberships, replay->membership_capacity *
-                                                                   sizeof(replay->memberships[0]));
-    }
-    struct raft_membership *membership = &replay->memberships[replay->membership_count];
-    if (raft_membership_decode(bytes_of(bytes, header->payload_bytes), membership) != 0) {
+    struct raft_membership membership;
+    if (raft_membership_decode(bytes_of(bytes, header->payload_bytes), &membership) != 0) {
         return wal_replay_bad(replay, at, "a membership entry does not decode");
     }
-    membership->position = (struct raft_position){header->index, header->term};
-    replay->membership_count++;
+    membership.position = (struct raft_position){header->index, header->term};
+    ARRAY_PUSH(&replay->memberships, membership);
     return 0;
 }
 

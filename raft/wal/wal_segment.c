@@ -59,26 +59,16 @@ int wal__path(const struct wal *wal, const char *name, char path[VFS_PATH_BYTES_
 
 struct wal_segment *wal__active(struct wal *wal)
 {
-    ASSERT_CMP(wal->segment_count, >, 0);
-    return wal->segments[wal->segment_count - 1];
-}
-
-static void wal_segments_add(struct wal_segment ***array, size_t *count, size_t *capacity,
-                             struct wal_segment *segment)
-{
-    if (*count == *capacity) {
-        *capacity = *capacity == 0 ? 16 : 2 * *capacity;
-        *array = mem_realloc(*array, *capacity * sizeof((*array)[0]));
-    }
-    (*array)[(*count)++] = segment;
+    ASSERT_CMP(wal->segments.count, >, 0);
+    return wal->segments.items[wal->segments.count - 1];
 }
 
 void wal__segments_push(struct wal *wal, struct wal_segment *segment)
 {
-    if (wal->segment_count > 0) {
+    if (wal->segments.count > 0) {
         ASSERT_CMP(wal__active(wal)->header.sequence + 1, ==, segment->header.sequence);
     }
-    wal_segments_add(&wal->segments, &wal->segment_count, &wal->segment_capacity, segment);
+    ARRAY_PUSH(&wal->segments, segment);
 }
 
 void wal__segment_destroy(struct wal *wal, struct wal_segment *segment)
@@ -185,7 +175,7 @@ static int wal_segment_file(struct wal *wal, const char *name, uint64_t file_byt
         return wal_rename(wal, spare_name, name);
     }
     /* The first segment of a log is worth prewriting: nobody waits on a commit yet. */
-    bool first = wal->segment_count == 0;
+    bool first = wal->segments.count == 0;
     segment->grows = !(first && wal->options.prewrite);
     metric_add(&wal_segments_inline_count, 1);
     pthread_mutex_lock(&wal->lock);
@@ -311,10 +301,10 @@ static int wal_retired_recycle(struct wal *wal)
     for (;;) {
         struct wal_segment *segment = NULL;
         pthread_mutex_lock(&wal->lock);
-        for (size_t i = 0; i < wal->retired_count; i++) {
-            if (wal->retired[i]->reader_count == 0 || MUTANT(wal_recycles_segment_in_use)) {
-                segment = wal->retired[i];
-                wal->retired[i] = wal->retired[--wal->retired_count];
+        for (size_t i = 0; i < wal->retired.count; i++) {
+            if (wal->retired.items[i]->reader_count == 0 || MUTANT(wal_recycles_segment_in_use)) {
+                segment = wal->retired.items[i];
+                wal->retired.items[i] = wal->retired.items[--wal->retired.count];
                 break;
             }
         }
@@ -333,13 +323,13 @@ int wal__segments_retire(struct wal *wal, uint64_t sequence)
 {
     pthread_mutex_lock(&wal->lock);
     size_t count = 0;
-    while (count < wal->segment_count && wal->segments[count]->header.sequence < sequence) {
-        wal_segments_add(&wal->retired, &wal->retired_count, &wal->retired_capacity,
-                         wal->segments[count]);
+    while (count < wal->segments.count && wal->segments.items[count]->header.sequence < sequence) {
+        ARRAY_PUSH(&wal->retired, wal->segments.items[count]);
         count++;
     }
-    wal->segment_count -= count;
-    memmove(wal->segments, wal->segments + count, wal->segment_count * sizeof(wal->segments[0]));
+    wal->segments.count -= count;
+    memmove(wal->segments.items, wal->segments.items + count,
+            wal->segments.count * sizeof(wal->segments.items[0]));
     pthread_mutex_unlock(&wal->lock);
     return wal_retired_recycle(wal);
 }

@@ -201,8 +201,8 @@ int wal__write_mark(struct wal *wal)
  * pass for one whose log ended earlier. */
 static int wal_seal_former(struct wal *wal)
 {
-    for (size_t i = wal->segment_count - 1; i > 0 && !wal->segments[i - 1]->sealed; i--) {
-        struct wal_segment *former = wal->segments[i - 1];
+    for (size_t i = wal->segments.count - 1; i > 0 && !wal->segments.items[i - 1]->sealed; i--) {
+        struct wal_segment *former = wal->segments.items[i - 1];
         int error = wal_write_witness(wal, former, former->end + WAL_GROUP_HEADER_BYTES);
         error = error == 0 ? wal->vfs->sync(wal->vfs->context, former->file) : error;
         if (error != 0) {
@@ -493,9 +493,9 @@ void wal_stats(struct wal *wal, struct wal_stats *out)
     pthread_mutex_lock(&wal->lock);
     out->base = wal->index.base;
     out->last = wal->index.last;
-    out->segment_count = (uint32_t)wal->segment_count;
-    for (size_t i = 0; i < wal->segment_count; i++) {
-        out->log_bytes += wal->segments[i]->header.file_bytes;
+    out->segment_count = (uint32_t)wal->segments.count;
+    for (size_t i = 0; i < wal->segments.count; i++) {
+        out->log_bytes += wal->segments.items[i]->header.file_bytes;
     }
     out->sync_count = wal->sync_count;
     out->spare_count = wal->spare_count;

@@ -10,6 +10,7 @@
 #include "shardkv/store/row_pieces.h"
 
 #include "base/assert.h"
+#include "base/containers/array.h"
 #include "base/mutant.h"
 
 #include <pthread.h>
@@ -40,9 +41,7 @@ struct row_pieces {
     size_t piece_bytes_max;
     atomic_uint spared;    /* so many readers need not try */
     pthread_mutex_t mutex; /* guards what follows */
-    struct row_piece **list;
-    size_t count;
-    size_t capacity;
+    ARRAY(struct row_piece *) list;
     size_t bytes, bytes_max;
     size_t hand; /* the next to make room, unless it was used */
     uint64_t full_miss_count;
@@ -135,10 +134,10 @@ static uint32_t piece_rows_before(const struct row_piece *piece, struct bytes ke
 static size_t list_find(const struct row_pieces *pieces, struct bytes key, bool at_end)
 {
     size_t low = 0;
-    size_t high = pieces->count;
+    size_t high = pieces->list.count;
     while (low < high) {
         size_t middle = low + (high - low) / 2;
-        if (bytes_compare(pieces->list[middle]->to, key) < (at_end ? 0 : 1)) {
+        if (bytes_compare(pieces->list.items[middle]->to, key) < (at_end ? 0 : 1)) {
             low = middle + 1;
         } else {
             high = middle;
@@ -153,19 +152,19 @@ static void list_remove(struct row_pieces *pieces, size_t at, size_t count)
         return;
     }
     for (size_t i = at; i < at + count; i++) {
-        pieces->bytes -= piece_bytes(pieces->list[i]);
-        piece_unref(pieces->list[i]);
+        pieces->bytes -= piece_bytes(pieces->list.items[i]);
+        piece_unref(pieces->list.items[i]);
     }
-    pieces->count -= count;
-    memmove(&pieces->list[at], &pieces->list[at + count],
-            (pieces->count - at) * sizeof(pieces->list[0]));
+    pieces->list.count -= count;
+    memmove(&pieces->list.items[at], &pieces->list.items[at + count],
+            (pieces->list.count - at) * sizeof(pieces->list.items[0]));
 }
 
 static void make_room(struct row_pieces *pieces)
 {
     while (pieces->bytes > pieces->bytes_max) {
-        pieces->hand = pieces->hand < pieces->count ? pieces->hand : 0;
-        if (atomic_exchange(&pieces->list[pieces->hand]->used, false)) {
+        pieces->hand = pieces->hand < pieces->list.count ? pieces->hand : 0;
+        if (atomic_exchange(&pieces->list.items[pieces->hand]->used, false)) {
             pieces->hand++;
         } else {
             list_remove(pieces, pieces->hand, 1);
@@ -178,23 +177,16 @@ static bool list_add(struct row_pieces *pieces, struct row_piece *piece)
 {
     size_t at = list_find(pieces, piece->from, false);
     size_t end = at;
-    while (end < pieces->count && bytes_compare(pieces->list[end]->to, piece->to) <= 0) {
+    while (end < pieces->list.count && bytes_compare(pieces->list.items[end]->to, piece->to) <= 0) {
         end++;
     }
-    if ((at < end && bytes_compare(pieces->list[at]->from, piece->from) < 0) ||
-        (end < pieces->count && bytes_compare(pieces->list[end]->from, piece->to) < 0)) {
+    if ((at < end && bytes_compare(pieces->list.items[at]->from, piece->from) < 0) ||
+        (end < pieces->list.count && bytes_compare(pieces->list.items[end]->from, piece->to) < 0)) {
         piece_unref(piece);
         return false;
     }
     list_remove(pieces, at, end - at);
-    if (pieces->count == pieces->capacity) {
-        pieces->capacity = pieces->capacity == 0 ? 64 : pieces->capacity * 2;
-        pieces->list = mem_realloc(pieces->list, pieces->capacity * sizeof(pieces->list[0]));
-    }
-    memmove(&pieces->list[at + 1], &pieces->list[at],
-            (pieces->count - at) * sizeof(pieces->list[0]));
-    pieces->list[at] = piece;
-    pieces->count++;
+    ARRAY_INSERT(&pieces->list, at, piece);
     pieces->bytes += piece_bytes(piece);
     make_room(pieces);
     return true;
@@ -231,7 +223,7 @@ static bool is_through(const struct walk *walk)
 static bool step_up(const struct row_pieces *pieces, struct walk *walk)
 {
     size_t i = list_find(pieces, buf_view(&walk->at), false);
-    struct row_piece *next = i < pieces->count ? pieces->list[i] : NULL;
+    struct row_piece *next = i < pieces->list.count ? pieces->list.items[i] : NULL;
     if (next != NULL && bytes_compare(next->from, buf_view(&walk->at)) <= 0) {
         uint32_t passed = piece_rows_before(next, buf_view(&walk->at));
         size_t left = walk->rows_max - walk->rows;
@@ -249,7 +241,7 @@ static bool step_up(const struct row_pieces *pieces, struct walk *walk)
 static bool step_down(const struct row_pieces *pieces, struct walk *walk)
 {
     size_t i = list_find(pieces, buf_view(&walk->at), true);
-    const struct row_piece *next = i < pieces->count ? pieces->list[i] : NULL;
+    const struct row_piece *next = i < pieces->list.count ? pieces->list.items[i] : NULL;
     if (next != NULL && bytes_compare(next->from, buf_view(&walk->at)) < 0) {
         uint32_t left = piece_rows_before(next, buf_view(&walk->at));
         size_t wanted = walk->rows_max - walk->rows;
@@ -258,7 +250,7 @@ static bool step_down(const struct row_pieces *pieces, struct walk *walk)
         walk->rows += enough ? wanted : left;
         return true;
     }
-    const struct row_piece *before = i > 0 ? pieces->list[i - 1] : NULL;
+    const struct row_piece *before = i > 0 ? pieces->list.items[i - 1] : NULL;
     bool ends = before != NULL && bytes_compare(before->to, walk->piece->from) > 0;
     set_key(&walk->gap_end, ends ? before->to : walk->piece->from);
     return false;
@@ -419,17 +411,18 @@ bool row_pieces_find(struct row_pieces *pieces, struct bytes from, struct bytes 
     size_t first = list_find(pieces, from, false);
     size_t end = first;
     struct bytes at = from;
-    while (end < pieces->count && bytes_compare(at, to) < 0 &&
-           (bytes_compare(pieces->list[end]->from, at) <= 0 || MUTANT(scan_cache_skips_gap))) {
-        at = pieces->list[end]->to;
+    while (
+        end < pieces->list.count && bytes_compare(at, to) < 0 &&
+        (bytes_compare(pieces->list.items[end]->from, at) <= 0 || MUTANT(scan_cache_skips_gap))) {
+        at = pieces->list.items[end]->to;
         end++;
     }
     bool found = end > first && bytes_compare(at, to) >= 0;
     if (found) {
         out->pieces = mem_alloc((end - first) * sizeof(out->pieces[0]));
         for (; first < end; first++) {
-            atomic_store_explicit(&pieces->list[first]->used, true, memory_order_relaxed);
-            out->pieces[out->count++] = piece_ref(pieces->list[first]);
+            atomic_store_explicit(&pieces->list.items[first]->used, true, memory_order_relaxed);
+            out->pieces[out->count++] = piece_ref(pieces->list.items[first]);
         }
     }
     pthread_mutex_unlock(&pieces->mutex);
@@ -536,10 +529,10 @@ void row_pieces_written(struct row_pieces *pieces, const struct store_row *const
     pthread_mutex_lock(&pieces->mutex);
     ASSERT(!pieces->renewing); /* one writer at a time */
     pieces->renewing = true;
-    size_t old_count = pieces->count;
+    size_t old_count = pieces->list.count;
     struct row_piece **list = mem_alloc((old_count + 1) * sizeof(list[0]));
     if (old_count > 0) {
-        memcpy(list, pieces->list, old_count * sizeof(list[0]));
+        memcpy(list, pieces->list.items, old_count * sizeof(list[0]));
     }
     pthread_mutex_unlock(&pieces->mutex);
     /* Nobody else changes the list now. */
@@ -553,10 +546,10 @@ void row_pieces_written(struct row_pieces *pieces, const struct store_row *const
         }
     }
     pthread_mutex_lock(&pieces->mutex);
-    struct row_piece **old = pieces->list;
-    pieces->list = list;
-    pieces->capacity = old_count + 1;
-    pieces->count = new_count;
+    struct row_piece **old = pieces->list.items;
+    pieces->list.items = list;
+    pieces->list.capacity = old_count + 1;
+    pieces->list.count = new_count;
     pieces->bytes = bytes;
     pieces->epoch++;
     pieces->renewing = false;
@@ -603,7 +596,7 @@ uint64_t row_pieces_bytes(struct row_pieces *pieces)
 void row_pieces_clear(struct row_pieces *pieces)
 {
     pthread_mutex_lock(&pieces->mutex);
-    list_remove(pieces, 0, pieces->count);
+    list_remove(pieces, 0, pieces->list.count);
     pieces->epoch++;
     pthread_mutex_unlock(&pieces->mutex);
 }
@@ -613,7 +606,7 @@ void row_pieces_destroy(struct row_pieces *pieces)
     if (pieces != NULL) {
         row_pieces_clear(pieces);
         pthread_mutex_destroy(&pieces->mutex);
-        free(pieces->list);
+        ARRAY_DEINIT(&pieces->list);
         free(pieces);
     }
 }

@@ -48,8 +48,8 @@ static void mirror_check(const struct mirror *mirror)
     }
     assert_int_equal(wal_index_term_at(index, index->base.index), index->base.term);
     assert_int_equal(wal_index_term_at(index, index->last.index + 1), 0);
-    if (index->term_run_count > 0) {
-        assert_int_equal(index->term_runs[0].index, index->base.index + 1);
+    if (index->term_runs.count > 0) {
+        assert_int_equal(index->term_runs.items[0].index, index->base.index + 1);
     }
 }
 
@@ -96,8 +96,8 @@ static void test_points_are_as_sparse_as_promised(void **state)
     for (uint64_t i = 1; i <= 100000; i++) {
         wal_index_append(&index, (struct raft_position){i, 1}, 1, i * 100);
     }
-    assert_true(index.point_count <= 100000 * 100 / WAL_INDEX_POINT_BYTES + 1);
-    assert_int_equal(index.term_run_count, 1);
+    assert_true(index.points.count <= 100000 * 100 / WAL_INDEX_POINT_BYTES + 1);
+    assert_int_equal(index.term_runs.count, 1);
     wal_index_deinit(&index);
 }
 
@@ -110,7 +110,7 @@ static void test_truncation_that_cuts_nothing_adds_no_point(void **state)
         wal_index_truncate(&index, i);
         wal_index_append(&index, (struct raft_position){i, 1}, 1, i * 100);
     }
-    assert_int_equal(index.point_count, 1);
+    assert_int_equal(index.points.count, 1);
     wal_index_deinit(&index);
 }
 
