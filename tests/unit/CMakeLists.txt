@@ -124,6 +124,7 @@ skv_test_library(test-lin-brute SOURCES lin/lin_brute.c USES test-lin)
 
 unit_tests(base PkgConfig::JANSSON)
 unit_tests(base/limits)
+unit_tests(base/text)
 unit_tests(proto test-messages)
 unit_tests(cluster/policy cluster-policy)
 unit_tests(cluster/placement cluster-placement)
