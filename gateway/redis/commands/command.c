@@ -6,8 +6,8 @@
 #include "gateway/redis/activity/trace.h"
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/commands/groups.h"
+#include "gateway/redis/commands/misses.h"
 #include "gateway/redis/commands/removals.h"
-#include "gateway/redis/events/misses.h"
 #include "gateway/redis/storage/import_mark.h"
 #include "gateway/redis/tracking/tracking.h"
 

@@ -2,7 +2,7 @@
 #ifndef REDIS_DISPATCH_SESSION_H
 #define REDIS_DISPATCH_SESSION_H
 
-#include "gateway/redis/dispatch/popped.h"
+#include "gateway/redis/commands/popped.h"
 #include "gateway/redis/protocol/request.h"
 #include "gateway/redis/storage/store.h"
 

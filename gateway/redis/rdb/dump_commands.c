@@ -3,7 +3,7 @@
 #include "base/min_max.h"
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/groups.h"
-#include "gateway/redis/events/notify.h"
+#include "gateway/redis/commands/notify.h"
 #include "gateway/redis/rdb/loader.h"
 #include "gateway/redis/rdb/writer.h"
 #include "gateway/redis/storage/hold.h"

@@ -9,7 +9,7 @@
 
 #include "base/containers/array.h"
 #include "gateway/common/net/socket.h"
-#include "gateway/redis/dispatch/popped.h"
+#include "gateway/redis/commands/popped.h"
 
 struct receipt {
     struct popped *popped;

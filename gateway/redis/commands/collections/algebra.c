@@ -3,7 +3,7 @@
 
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/merge_sort.h"
-#include "gateway/redis/events/notify.h"
+#include "gateway/redis/commands/notify.h"
 
 #include <math.h>
 #include <stdlib.h>

@@ -3,7 +3,7 @@
 
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/collections/zset.h"
-#include "gateway/redis/events/notify.h"
+#include "gateway/redis/commands/notify.h"
 
 void members_reply(struct reply *reply, struct members members, unsigned format)
 {

@@ -3,7 +3,7 @@
 #include "base/min_max.h"
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/merge_sort.h"
-#include "gateway/redis/events/notify.h"
+#include "gateway/redis/commands/notify.h"
 #include "gateway/redis/storage/hold.h"
 
 #include <string.h>

@@ -2,7 +2,7 @@
 #include "gateway/redis/commands/collections/generic.h"
 #include "gateway/redis/commands/collections/hash.h"
 #include "gateway/redis/commands/groups.h"
-#include "gateway/redis/events/notify.h"
+#include "gateway/redis/commands/notify.h"
 
 #include <math.h>
 

@@ -4,7 +4,7 @@
 #include "gateway/redis/commands/collections/hash.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/keys/expiry.h"
-#include "gateway/redis/events/notify.h"
+#include "gateway/redis/commands/notify.h"
 #include "gateway/redis/storage/hold.h"
 
 #define ERROR_COUNT     "ERR Number of fields must be a positive integer"

@@ -3,7 +3,7 @@
 #include "gateway/redis/commands/collections/algebra.h"
 #include "gateway/redis/commands/collections/generic.h"
 #include "gateway/redis/commands/groups.h"
-#include "gateway/redis/events/notify.h"
+#include "gateway/redis/commands/notify.h"
 
 static bool add_member(struct object *set, struct bytes key)
 {

@@ -3,7 +3,7 @@
 #include "gateway/redis/commands/collections/generic.h"
 #include "gateway/redis/commands/collections/zset.h"
 #include "gateway/redis/commands/groups.h"
-#include "gateway/redis/events/notify.h"
+#include "gateway/redis/commands/notify.h"
 
 #include <math.h>
 

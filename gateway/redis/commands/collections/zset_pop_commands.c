@@ -4,7 +4,7 @@
 #include "gateway/redis/commands/collections/zset.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/multi_pop.h"
-#include "gateway/redis/events/notify.h"
+#include "gateway/redis/commands/notify.h"
 
 #include <stdio.h>
 

@@ -6,7 +6,7 @@
 #include "gateway/redis/commands/geo/query.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/merge_sort.h"
-#include "gateway/redis/events/notify.h"
+#include "gateway/redis/commands/notify.h"
 #include "gateway/redis/storage/hold.h"
 
 /* Reads grow from the first size to the second, because ANY may end the search early. */

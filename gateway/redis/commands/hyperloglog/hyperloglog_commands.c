@@ -3,9 +3,9 @@
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/hyperloglog/sketch.h"
+#include "gateway/redis/commands/notify.h"
 #include "gateway/redis/commands/server/config_commands.h"
 #include "gateway/redis/commands/strings/value.h"
-#include "gateway/redis/events/notify.h"
 
 #include <stdio.h>
 #include <string.h>

@@ -4,7 +4,7 @@
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/commands/groups.h"
-#include "gateway/redis/events/notify.h"
+#include "gateway/redis/commands/notify.h"
 
 bool expiry_is_relative(enum expiry_form form)
 {

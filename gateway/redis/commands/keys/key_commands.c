@@ -3,9 +3,9 @@
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/keys/type_name.h"
+#include "gateway/redis/commands/notify.h"
 #include "gateway/redis/commands/server/introspection.h"
 #include "gateway/redis/commands/streams/stream.h"
-#include "gateway/redis/events/notify.h"
 #include "gateway/redis/storage/layout.h"
 
 static struct object *object_at(struct call *call, size_t index)

@@ -4,8 +4,8 @@
 #include "gateway/redis/commands/collections/zset.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/merge_sort.h"
+#include "gateway/redis/commands/notify.h"
 #include "gateway/redis/commands/strings/value.h"
-#include "gateway/redis/events/notify.h"
 #include "gateway/redis/storage/layout.h"
 
 #include <errno.h>

@@ -3,7 +3,7 @@
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/commands/groups.h"
-#include "gateway/redis/events/notify.h"
+#include "gateway/redis/commands/notify.h"
 
 enum { WINDOW_ELEMENTS_MIN = 8, WINDOW_ELEMENTS_MAX = 32768, WINDOW_GROWTH = 4 };
 

@@ -2,7 +2,7 @@
  * sequence of its elements, from the left. */
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/multi_pop.h"
-#include "gateway/redis/events/notify.h"
+#include "gateway/redis/commands/notify.h"
 
 enum list_end { LIST_LEFT, LIST_RIGHT };
 

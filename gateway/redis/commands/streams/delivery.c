@@ -1,7 +1,7 @@
 #include "gateway/redis/commands/streams/delivery.h"
 
+#include "gateway/redis/commands/popped.h"
 #include "gateway/redis/commands/streams/lag.h"
-#include "gateway/redis/dispatch/popped.h"
 
 #include <string.h>
 

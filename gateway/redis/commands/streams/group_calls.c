@@ -1,6 +1,6 @@
 #include "gateway/redis/commands/streams/group_calls.h"
 
-#include "gateway/redis/events/notify.h"
+#include "gateway/redis/commands/notify.h"
 
 bool call_group(struct call *call, struct redis_stream *stream, struct stream_group *out)
 {

@@ -1,9 +1,9 @@
 /* XGROUP. */
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/groups.h"
+#include "gateway/redis/commands/notify.h"
 #include "gateway/redis/commands/server/introspection.h"
 #include "gateway/redis/commands/streams/group_calls.h"
-#include "gateway/redis/events/notify.h"
 
 enum { CREATE_ARGC_MAX = 8, SETID_ARGC_MAX = 7 };
 

@@ -1,8 +1,8 @@
 /* XACK and XPENDING. */
 #include "base/min_max.h"
 #include "gateway/redis/commands/groups.h"
+#include "gateway/redis/commands/notify.h"
 #include "gateway/redis/commands/streams/group_calls.h"
-#include "gateway/redis/events/notify.h"
 
 static void run_xack(struct call *call)
 {

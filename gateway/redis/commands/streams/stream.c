@@ -3,8 +3,8 @@
 #include "base/codec.h"
 #include "base/rng.h"
 #include "gateway/common/runtime/fiber.h"
+#include "gateway/redis/commands/notify.h"
 #include "gateway/redis/commands/staging.h"
-#include "gateway/redis/events/notify.h"
 #include "gateway/redis/storage/layout.h"
 #include "gateway/redis/storage/transaction/head.h"
 

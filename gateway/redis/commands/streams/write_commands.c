@@ -1,9 +1,9 @@
 /* XADD, XTRIM, XDEL and XSETID. */
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/groups.h"
+#include "gateway/redis/commands/notify.h"
 #include "gateway/redis/commands/server/config_commands.h"
 #include "gateway/redis/commands/streams/stream.h"
-#include "gateway/redis/events/notify.h"
 #include "gateway/redis/storage/hold.h"
 
 #include <string.h>

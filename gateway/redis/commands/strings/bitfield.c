@@ -1,8 +1,8 @@
 /* Commands on single bits and on integers within a string. Bit 0 is the first byte's highest. */
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/groups.h"
+#include "gateway/redis/commands/notify.h"
 #include "gateway/redis/commands/strings/value.h"
-#include "gateway/redis/events/notify.h"
 
 #define STRING_BITS_MAX  ((int64_t)STRING_BYTES_MAX * 8)
 #define ERROR_BIT_OFFSET "ERR bit offset is not an integer or out of range"

@@ -1,8 +1,8 @@
 /* Commands that count, search and combine ranges of bits. */
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/groups.h"
+#include "gateway/redis/commands/notify.h"
 #include "gateway/redis/commands/strings/value.h"
-#include "gateway/redis/events/notify.h"
 
 #include <string.h>
 

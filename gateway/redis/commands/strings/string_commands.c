@@ -2,8 +2,8 @@
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/keys/expiry.h"
+#include "gateway/redis/commands/notify.h"
 #include "gateway/redis/commands/strings/value.h"
-#include "gateway/redis/events/notify.h"
 #include "proto/counter.h"
 
 #include <math.h>

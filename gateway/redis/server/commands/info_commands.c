@@ -1,6 +1,6 @@
 /* INFO, and other commands about the server's state. The gateway appears as a standalone primary.
  * INFO omits what it does not measure. */
-#include "gateway/redis/commands/server/info_commands.h"
+#include "gateway/redis/server/commands/info_commands.h"
 
 #include "base/clock.h"
 #include "base/min_max.h"

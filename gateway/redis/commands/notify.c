@@ -1,4 +1,4 @@
-#include "gateway/redis/events/notify.h"
+#include "gateway/redis/commands/notify.h"
 
 #include "gateway/redis/storage/tx_events.h"
 

@@ -1,4 +1,4 @@
-#include "gateway/redis/dispatch/popped.h"
+#include "gateway/redis/commands/popped.h"
 
 #include "base/assert.h"
 #include "base/codec.h"

@@ -1,7 +1,7 @@
-#include "gateway/redis/events/misses.h"
+#include "gateway/redis/commands/misses.h"
 
 #include "gateway/common/runtime/fiber.h"
-#include "gateway/redis/events/notify.h"
+#include "gateway/redis/commands/notify.h"
 #include "gateway/redis/storage/tx_events.h"
 
 #include <string.h>

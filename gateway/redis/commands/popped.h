@@ -1,7 +1,7 @@
 /* The elements that a blocking pop has removed, until its client has received them. If the client is
  * gone, they are put back, as a later push would do it. */
-#ifndef REDIS_DISPATCH_POPPED_H
-#define REDIS_DISPATCH_POPPED_H
+#ifndef REDIS_COMMANDS_POPPED_H
+#define REDIS_COMMANDS_POPPED_H
 
 #include <stdbool.h>
 

@@ -2,8 +2,8 @@
  *
  * A command calls these functions after it has changed the object, in Redis's order. The events commit
  * with the transaction. `new` and `expired` need no call, nor does `keymiss` in a read-only command. */
-#ifndef REDIS_EVENTS_NOTIFY_H
-#define REDIS_EVENTS_NOTIFY_H
+#ifndef REDIS_COMMANDS_NOTIFY_H
+#define REDIS_COMMANDS_NOTIFY_H
 
 #include "gateway/redis/storage/tx.h"
 

@@ -1,5 +1,5 @@
-#ifndef REDIS_EVENTS_MISSES_H
-#define REDIS_EVENTS_MISSES_H
+#ifndef REDIS_COMMANDS_MISSES_H
+#define REDIS_COMMANDS_MISSES_H
 
 #include "gateway/redis/commands/command.h"
 
