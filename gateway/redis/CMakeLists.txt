@@ -3,7 +3,12 @@ pkg_check_modules(LUA REQUIRED IMPORTED_TARGET lua5.1 lua5.1-cjson lua5.1-bitop)
 pkg_check_modules(HIREDIS REQUIRED IMPORTED_TARGET hiredis)             # libhiredis-dev
 pkg_check_modules(LZF REQUIRED IMPORTED_TARGET liblzf)                  # liblzf-dev
 
+# The layers, from the lowest up: protocol and storage, commands, the features, and dispatch.
+foreach(room protocol storage commands activity events pubsub tracking rdb script import export dispatch)
+    add_subdirectory(${room})
+endforeach()
+# The top layer is server/.
 skv_room(NAME gateway/redis
-    USES base proto client server/monitor/http gateway/common
-    LIBRARIES PkgConfig::EVENT PkgConfig::LUA PkgConfig::HIREDIS PkgConfig::LZF PkgConfig::SSL PkgConfig::CRYPTO PkgConfig::XXHASH m)
+    USES gateway/redis/dispatch gateway/redis/export
+    LIBRARIES PkgConfig::EVENT PkgConfig::CRYPTO)
 skv_binary(NAME shardkv-redis SOURCES main.c USES gateway/redis base/interpose)

@@ -5,6 +5,7 @@
 #include "gateway/redis/commands/server/reference.h"
 #include "gateway/redis/export/client.h"
 #include "gateway/redis/import/import.h"
+#include "gateway/redis/server/command_table.h"
 #include "gateway/redis/server/gateway.h"
 #include "gateway/redis/server/options.h"
 
@@ -13,6 +14,7 @@
 
 int main(int argc, char **argv)
 {
+    commands_register(redis_command_groups);
     const char *first = argc > 1 ? argv[1] : "";
     if (strcmp(first, "import") == 0) {
         terminal_filter_output();

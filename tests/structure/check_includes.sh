@@ -22,6 +22,14 @@ RUNTIME = [*REPLICA, "raft/replica", "base/rpc"]
 NODE = [*RUNTIME, "cluster/policy", "server/auth"]
 CLIENT = ["base", "proto", "base/rpc"]
 CONTROL = [*CLIENT, "client", "cluster/placement"]
+GATEWAY = [*CLIENT, "client", "server/monitor/http", "gateway/common"]
+
+
+def redis(*features):
+    """What a module above the Redis gateway's commands may use."""
+    return [*GATEWAY, *(f"gateway/redis/{name}" for name in ("protocol", "storage", "commands", *features))]
+
+
 ROOMS = {
     "base": [],
     "base/interpose": ["base"],
@@ -50,8 +58,20 @@ ROOMS = {
     "shardkv/service": [*NODE, "base/interpose", "raft/runtime", "shardkv/store", "shardkv/machine"],
     "shardkv/move": [*NODE, "base/interpose", "raft/runtime", "client", "shardkv/store", "shardkv/machine", "shardkv/service"],
     "mapreduce": [*CLIENT, "client", "backup"],
-    "gateway/redis/protocol": [*CLIENT, "client", "server/monitor/http", "gateway/common", "gateway/redis"],
-    "gateway/common/net": [*CLIENT, "client", "server/monitor/http", "gateway/common"],
+    "gateway/common/net": GATEWAY,
+    "gateway/redis/protocol": GATEWAY,
+    "gateway/redis/storage": GATEWAY,
+    "gateway/redis/commands": redis(),
+    "gateway/redis/activity": redis(),
+    "gateway/redis/events": redis(),
+    "gateway/redis/pubsub": redis("events"),
+    "gateway/redis/tracking": redis("events", "pubsub"),
+    "gateway/redis/rdb": redis(),
+    "gateway/redis/script": redis("rdb"),
+    "gateway/redis/import": redis("rdb"),
+    "gateway/redis/export": redis("rdb", "script", "import"),
+    "gateway/redis/dispatch": redis("activity", "events", "pubsub", "tracking", "rdb", "script"),
+    "gateway/redis/server": redis("activity", "events", "pubsub", "tracking", "rdb", "script", "import", "export", "dispatch"),
     "gateway/etcd/server": [*CLIENT, "client", "backup/formats", "cluster/policy", "server/auth", "server/monitor/http", "gateway/common", "gateway/etcd"],
     "shardctl": [*CONTROL, "cluster/control", "cluster/policy", "server/auth", "backup/formats", "backup"],
 }
@@ -86,7 +106,19 @@ HEADERS = {
     "shardctl": "shardctl/ctl.h",
     "gateway/common": "gateway/common/runtime/loop.h",
     "gateway/etcd": "gateway/etcd/wire/errors.h",
-    "gateway/redis": "gateway/redis/protocol/parser.h",
+    "gateway/redis/protocol": "gateway/redis/protocol/parser.h",
+    "gateway/redis/storage": "gateway/redis/storage/tx.h",
+    "gateway/redis/commands": "gateway/redis/commands/command.h",
+    "gateway/redis/activity": "gateway/redis/activity/trace.h",
+    "gateway/redis/events": "gateway/redis/events/source.h",
+    "gateway/redis/pubsub": "gateway/redis/pubsub/pubsub.h",
+    "gateway/redis/tracking": "gateway/redis/tracking/tracking.h",
+    "gateway/redis/rdb": "gateway/redis/rdb/reader.h",
+    "gateway/redis/script": "gateway/redis/script/script.h",
+    "gateway/redis/import": "gateway/redis/import/import.h",
+    "gateway/redis/export": "gateway/redis/export/export.h",
+    "gateway/redis/dispatch": "gateway/redis/dispatch/session.h",
+    "gateway/redis/server": "gateway/redis/server/gateway.h",
 }
 
 # What a room of shardkv shows to the others; the rest is for its own files.

@@ -2,6 +2,7 @@
 # The walls of the house, seen from the object files of a build directory:
 #   nothing outside base/rpc/ refers to grpc_*, nothing outside shardkv's store to rocksdb_*, nothing outside proto/ to nanopb,
 #   nothing outside server/monitor/ to libmicrohttpd, the store makes no range deletions, and raft/core refers to nothing of libc that does I/O, tells the time or makes threads.
+#   No module of the Redis gateway refers to a symbol of one that it may not include.
 #
 #   check_symbols.sh BUILD_DIR
 set -euo pipefail
@@ -60,6 +61,34 @@ while read -r object; do
         [ -z "$bad" ] || complain "raft/core refers to $(tr '\n' ' ' <<<"$bad")in $object"
     fi
 done <<<"$objects"
+
+# A declaration of its own would let a file call upwards, and the linker would accept that. Each module
+# names those below it that it uses directly, as in its CMakeLists.txt.
+declare -A redis_uses=([protocol]="" [storage]="" [commands]="protocol storage" [activity]=commands [events]=commands
+    [pubsub]=events [tracking]=pubsub [rdb]=commands [script]=rdb [import]=rdb [export]="script import"
+    [dispatch]="activity tracking script" [server]="dispatch export")
+redis_visible_from() {
+    echo "$1"
+    for used in ${redis_uses[$1]}; do redis_visible_from "$used"; done
+}
+redis_library() {
+    if [ "$1" = server ]; then echo "$build/gateway/redis/libgateway-redis.a"; else echo "$build/gateway/redis/$1/libgateway-redis-$1.a"; fi
+}
+declare -A redis_defined
+for module in "${!redis_uses[@]}"; do
+    redis_defined[$module]=$(nm -g --defined-only --format=just-symbols "$(redis_library "$module")" | sort -u)
+done
+for module in "${!redis_uses[@]}"; do
+    needed=$(nm -u --format=just-symbols "$(redis_library "$module")" | sort -u)
+    visible=$(redis_visible_from "$module")
+    for other in "${!redis_uses[@]}"; do
+        if ! grep -qx "$other" <<<"$visible"; then
+            for symbol in $(comm -12 <(echo "$needed") <(echo "${redis_defined[$other]}")); do
+                complain "gateway/redis/$module refers to $symbol of gateway/redis/$other"
+            done
+        fi
+    done
+done
 
 # A check that looked at nothing has not passed.
 [ $rpc_seen = 1 ] || complain "no object of base/rpc/ refers to gRPC: was it built?"

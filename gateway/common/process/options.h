@@ -48,6 +48,11 @@ bool gateway_options_load(const struct gateway_program *program, int argc, char 
 const struct gateway_options *gateway_options(void);
 /* Whether clients need TLS, and a certificate or token. */
 bool gateway_options_protect_clients(void);
+/* False for a cluster without TLS, which has no users. */
+static inline bool gateway_has_users(void)
+{
+    return gateway_options()->cluster_tls.ca != NULL;
+}
 /* Reads the config file again, and applies its log level. */
 void gateway_options_reload(void);
 

@@ -2,10 +2,12 @@
 #include "gateway/redis/activity/monitor.h"
 
 #include "base/codec.h"
+#include "base/containers/array.h"
 #include "gateway/common/runtime/fiber.h"
+#include "gateway/redis/activity/groups.h"
 #include "gateway/redis/activity/visibility.h"
-#include "gateway/redis/commands/groups.h"
-#include "gateway/redis/server/connection.h"
+#include "gateway/redis/commands/session.h"
+#include "gateway/redis/storage/accounting.h"
 #include "gateway/redis/storage/cluster_time.h"
 
 #include <inttypes.h>
@@ -76,8 +78,8 @@ void monitor_record(struct monitor_lines *lines, const struct call *call, uint64
         return;
     }
     static struct buf line;
-    const struct redis_connection *client = call->session->connection;
-    const char *peer = client != NULL ? client->socket.peer : "?:0";
+    const void *client = call->session->connection;
+    const char *peer = client != NULL ? call->session->transport->peer(client) : "?:0";
     int64_t now_us = cluster_time_us();
     buf_clear(&line);
     buf_printf(&line, "+%" PRId64 ".%06" PRId64 " [%u %s]", now_us / 1000000, now_us % 1000000,

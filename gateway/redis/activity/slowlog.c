@@ -2,11 +2,12 @@
 #include "gateway/redis/activity/slowlog.h"
 
 #include "base/min_max.h"
+#include "gateway/redis/activity/groups.h"
 #include "gateway/redis/activity/visibility.h"
 #include "gateway/redis/commands/arguments.h"
-#include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/server/introspection.h"
-#include "gateway/redis/server/connection.h"
+#include "gateway/redis/commands/session.h"
+#include "gateway/redis/storage/accounting.h"
 #include "gateway/redis/storage/cluster_time.h"
 
 #include <sys/queue.h>
@@ -106,7 +107,7 @@ static struct bytes encode_entry(const struct call *call, uint64_t duration_us)
 {
     static int64_t next_id;
     static struct reply text;
-    const struct redis_connection *client = call->session->connection;
+    const void *client = call->session->connection;
     buf_clear(&text.buf);
     reply_array(&text, 6);
     reply_integer(&text, next_id++);
@@ -115,8 +116,8 @@ static struct bytes encode_entry(const struct call *call, uint64_t duration_us)
     reply_array(&text, min_of(call->argc, ARGUMENTS_MAX));
     visibility_display(call, (struct display_limits){ARGUMENTS_MAX, ARGUMENT_BYTES_MAX},
                        add_argument, &text.buf);
-    reply_text(&text, client != NULL ? client->socket.peer : "?:0");
-    reply_text(&text, client != NULL && client->labels.name != NULL ? client->labels.name : "");
+    reply_text(&text, client != NULL ? call->session->transport->peer(client) : "?:0");
+    reply_text(&text, client != NULL ? call->session->transport->name(client) : "");
     return buf_view(&text.buf);
 }
 

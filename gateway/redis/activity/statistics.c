@@ -4,8 +4,8 @@
 #include "base/containers/hash_table.h"
 #include "base/min_max.h"
 #include "gateway/common/runtime/fiber.h"
+#include "gateway/redis/activity/groups.h"
 #include "gateway/redis/commands/arguments.h"
-#include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/server/introspection.h"
 
 #include <ctype.h>

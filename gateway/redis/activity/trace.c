@@ -4,7 +4,8 @@
 #include "base/clock.h"
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/activity/slowlog.h"
-#include "gateway/redis/dispatch/session.h"
+#include "gateway/redis/commands/blocking.h"
+#include "gateway/redis/commands/session.h"
 
 struct lookups {
     const struct call *call;
@@ -83,8 +84,8 @@ static void run_request(struct trace *trace, struct call *call, void (*run)(stru
 
 void trace_call(struct call *call, void (*run)(struct call *call))
 {
-    struct trace *trace = call->session != NULL ? call->session->trace : NULL;
-    if (trace == NULL || trace->tx != call->tx) {
+    struct trace *trace = call->session->trace;
+    if (trace->tx != call->tx) {
         run(call);
         return;
     }

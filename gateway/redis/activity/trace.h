@@ -27,7 +27,7 @@ enum trace_outcome {
 };
 
 void trace_start(struct trace *trace, struct tx *tx, size_t request_count);
-/* Calls `run`, and records the call in its session's trace. */
+/* Calls `run`, and records the call in its session's trace. It must have a session. */
 void trace_call(struct call *call, void (*run)(struct call *call));
 /* Call it before the requests are freed. Leaves the trace empty. */
 void trace_finish(struct trace *trace, enum trace_outcome outcome, uint64_t duration_us);

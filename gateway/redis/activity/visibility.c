@@ -1,8 +1,8 @@
 /* See visibility.h. */
 #include "gateway/redis/activity/visibility.h"
 
+#include "gateway/common/process/options.h"
 #include "gateway/redis/commands/arguments.h"
-#include "gateway/redis/server/login.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -38,7 +38,7 @@ static int probe(struct store *store, bool writes, uint32_t db)
 
 int visibility_keep_permitted(struct store *store, bool writes, uint32_t *scopes)
 {
-    for (uint32_t bit = LAYOUT_DATABASES + 1; logins_are_supported() && bit-- > 0;) {
+    for (uint32_t bit = LAYOUT_DATABASES + 1; gateway_has_users() && bit-- > 0;) {
         int code = (*scopes & 1U << bit) != 0 ? probe(store, writes, bit) : SKV_DENIED;
         if (code == SKV_DENIED) {
             *scopes &= ~(1U << bit);

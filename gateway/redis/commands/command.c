@@ -3,27 +3,23 @@
 #include "base/assert.h"
 #include "base/containers/hash_table.h"
 #include "gateway/common/runtime/fiber.h"
-#include "gateway/redis/activity/trace.h"
 #include "gateway/redis/commands/arguments.h"
-#include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/misses.h"
 #include "gateway/redis/commands/removals.h"
+#include "gateway/redis/commands/session.h"
 #include "gateway/redis/storage/import_mark.h"
-#include "gateway/redis/tracking/tracking.h"
 
 #include <ctype.h>
 #include <stdio.h>
 
 enum { NAME_BYTES_MAX = 64, QUOTED_BYTES_MAX = 128 };
 
-#define COMMAND_GROUP_ENTRY(table, title) {(title), (table)},
-const struct command_group command_groups[] = {COMMAND_GROUPS(COMMAND_GROUP_ENTRY){NULL, NULL}};
-
 struct indexed_command {
     const struct command *command;
     bool has_subcommands;
 };
 
+static const struct command_group *registered_groups;
 static struct hash_table commands;
 
 static uint64_t hash_name(struct bytes name)
@@ -41,9 +37,11 @@ static bool has_name(const void *item, const void *name)
                        ((const struct indexed_command *)item)->command->name);
 }
 
-static void build_index(void)
+void commands_register(const struct command_group *groups)
 {
-    for (const struct command_group *group = command_groups; group->title != NULL; group++) {
+    ASSERT(registered_groups == NULL);
+    registered_groups = groups;
+    for (const struct command_group *group = groups; group->title != NULL; group++) {
         for (const struct command *command = group->commands; command->name != NULL; command++) {
             struct indexed_command indexed = {.command = command};
             hash_table_add(&commands, hash_name(bytes_of_string(command->name)),
@@ -60,11 +58,15 @@ static void build_index(void)
     }
 }
 
+const struct command_group *command_groups(void)
+{
+    ASSERT(registered_groups != NULL);
+    return registered_groups;
+}
+
 static const struct indexed_command *find(struct bytes name)
 {
-    if (hash_table_count(&commands) == 0) {
-        build_index();
-    }
+    ASSERT(registered_groups != NULL);
     return hash_table_find(&commands, hash_name(name), has_name, &name);
 }
 
@@ -168,11 +170,6 @@ void command_prefetch(struct call *call)
     }
 }
 
-static void run_tracked(struct call *call)
-{
-    tracking_run_command(call, removals_run);
-}
-
 void command_run(struct call *call)
 {
     fiber_work(FIBER_ITEM_WORK);
@@ -183,9 +180,12 @@ void command_run(struct call *call)
     if (call->argc > 2) { /* otherwise it has at most one key */
         command_prefetch(call);
     }
-    bool is_tracked = call->session != NULL && call->session->tracking_turn != NULL;
     size_t reply_at = call->reply->buf.size;
-    trace_call(call, is_tracked ? run_tracked : removals_run);
+    if (call->session != NULL) {
+        call->session->dispatcher->execute(call);
+    } else {
+        removals_run(call);
+    }
     notify_misses(call, reply_at);
     tx_scratch_release(call->tx, mark);
 }

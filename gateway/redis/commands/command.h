@@ -41,8 +41,8 @@ struct call {
     const struct bytes *argv; /* valid only until the command returns */
     struct reply *reply;      /* a change of `resp3` lasts, as does a change of `db` */
     uint32_t db;
-    bool nested;         /* in MULTI or in a script */
-    struct block *block; /* the dispatcher's; NULL if the command may not block */
+    bool nested;                 /* in MULTI or in a script */
+    struct block_request *block; /* blocking.h; NULL if the command may not block */
 };
 
 struct command {
@@ -63,7 +63,9 @@ struct command_group {
     const char *title;
     const struct command *commands; /* up to an entry without a name */
 };
-extern const struct command_group command_groups[]; /* up to an entry without a title */
+/* Call it once, before any other function. `groups` is static, and ends with an entry without a title. */
+void commands_register(const struct command_group *groups);
+const struct command_group *command_groups(void);
 
 /* Ignores case. NULL: there is none. */
 const struct command *command_find(struct bytes name);
@@ -79,23 +81,5 @@ void command_visit_keys(const struct command *command, size_t argc, const struct
 void command_prefetch(struct call *call);
 /* Prefetches, runs call->command and frees its scratch memory. */
 void command_run(struct call *call);
-
-/* ---- blocking ---- */
-
-/* For a command that found nothing to return. True: the command returns without a reply. It runs
- * again whenever one of the keys may have changed, and the dispatcher sends a null array after
- * `timeout_ms` (0: never). False: it is nested, and must reply as if it had timed out. */
-bool call_block(struct call *call, const struct bytes *keys, size_t count, uint64_t timeout_ms);
-/* Whether the client has already blocked in this command. A key of another type then counts as
- * missing. */
-bool call_was_blocked(const struct call *call);
-/* After call_block, replaces an argument for the later runs, as XREAD does with "$". Copies it. */
-void call_rewrite(struct call *call, size_t index, struct bytes argument);
-
-/* Call it before a pop changes `object`. True: it is a blocking pop, whose elements must be put back if
- * the client does not receive them. The caller then passes each further argument of `command`, which
- * does that, to call_undo_argument. The key is its first argument. */
-bool call_undo_with(struct call *call, const char *command, const struct object *object);
-void call_undo_argument(struct call *call, struct bytes argument); /* copies it */
 
 #endif

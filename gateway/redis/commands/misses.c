@@ -1,6 +1,7 @@
 #include "gateway/redis/commands/misses.h"
 
 #include "gateway/common/runtime/fiber.h"
+#include "gateway/redis/commands/blocking.h"
 #include "gateway/redis/commands/notify.h"
 #include "gateway/redis/storage/tx_events.h"
 

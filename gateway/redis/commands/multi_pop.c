@@ -1,5 +1,7 @@
 #include "gateway/redis/commands/multi_pop.h"
 
+#include "gateway/redis/commands/blocking.h"
+
 /* `timeout_at` is the index of that argument, or 0 if the command does not block. */
 static struct object *first_existing(struct call *call, enum object_type type, size_t timeout_at,
                                      const struct bytes *keys, size_t count)

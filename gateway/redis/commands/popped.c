@@ -5,7 +5,9 @@
 #include "base/log.h"
 #include "base/metrics.h"
 #include "gateway/common/runtime/fiber.h"
-#include "gateway/redis/dispatch/internal.h"
+#include "gateway/common/runtime/loop.h"
+#include "gateway/redis/commands/blocking.h"
+#include "gateway/redis/storage/accounting.h"
 #include "gateway/redis/storage/shortage.h"
 
 enum { RETRY_MS = 200, PATIENCE_MS = 5 * 60 * 1000 };
@@ -23,6 +25,13 @@ struct popped {
     size_t argument_count;
     struct charge charge;
 };
+
+static uint64_t pending_count;
+
+uint64_t popped_pending_count(void)
+{
+    return pending_count;
+}
 
 bool call_undo_with_unlisted(struct call *call, const struct command *command)
 {
@@ -160,18 +169,18 @@ static void push_all(void *context)
         push_patiently(popped);
     }
     popped_discard(context);
-    session__totals.running--;
+    pending_count--;
 }
 
 void popped_put_back(struct popped *popped)
 {
-    session__totals.running++; /* a graceful shutdown waits for it */
+    pending_count++;
     fiber_start(push_all, popped);
 }
 
-void popped__settle(struct popped *list, struct store *store, struct tx_doubt *doubt)
+void popped_settle(struct popped *list, struct store *store, struct tx_doubt *doubt)
 {
-    session__totals.running++;
+    pending_count++;
     enum skv_outcome outcome = tx_settle(store, doubt);
     if (outcome == SKV_DONE && list != NULL) {
         popped_put_back(list);
@@ -182,5 +191,5 @@ void popped__settle(struct popped *list, struct store *store, struct tx_doubt *d
         }
         popped_discard(list);
     }
-    session__totals.running--;
+    pending_count--;
 }

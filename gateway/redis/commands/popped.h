@@ -3,12 +3,15 @@
 #ifndef REDIS_COMMANDS_POPPED_H
 #define REDIS_COMMANDS_POPPED_H
 
-#include <stdbool.h>
+#include "gateway/redis/commands/command.h"
 
-struct call;
-struct command;
 struct popped;
 
+/* Call it before a pop changes `object`. True: it is a blocking pop, whose elements must be put back if
+ * the client does not receive them. The caller then passes each further argument of `command`, which
+ * does that, to call_undo_argument. The key is its first argument. */
+bool call_undo_with(struct call *call, const char *command, const struct object *object);
+void call_undo_argument(struct call *call, struct bytes argument); /* copies it */
 /* As call_undo_with, for a command that clients cannot send. The caller also passes the key. After a
  * repeated call, it adds arguments to the same command. */
 bool call_undo_with_unlisted(struct call *call, const struct command *command);
@@ -27,5 +30,9 @@ void popped_move(struct popped **list, struct popped **popped);
 void popped_discard(struct popped *popped);
 /* Takes it. Puts the elements back in the background, and retries during an outage. */
 void popped_put_back(struct popped *popped);
+/* Suspends. Takes `list` and `doubt`, and puts the elements back if the commit was executed. */
+void popped_settle(struct popped *list, struct store *store, struct tx_doubt *doubt);
+/* The lists that are being settled or put back. A graceful shutdown waits for them. */
+uint64_t popped_pending_count(void);
 
 #endif

@@ -50,7 +50,7 @@ static struct call call_of(struct tx *tx, struct session_state *state,
                          .argv = request->argv,
                          .reply = &state->reply,
                          .db = state->turn.db,
-                         .block = &state->block};
+                         .block = &state->block.request};
 }
 
 static void prepare_turn(struct tx *tx, struct session_state *state)
@@ -64,10 +64,10 @@ static void prepare_turn(struct tx *tx, struct session_state *state)
     trace_start(&state->trace, tx, state->turn.request_count);
     state->turn.done_count = 0;
     state->turn.db = state->session.db;
-    state->block.requested = false;
+    state->block.request.requested = false;
     state->block.woken = false;
-    popped_discard(state->block.popped);
-    state->block.popped = NULL;
+    popped_discard(state->block.request.popped);
+    state->block.request.popped = NULL;
     const struct request *request = state->queue.first;
     for (size_t i = 0; i < state->turn.request_count; i++, request = request->next) {
         struct call call = call_of(tx, state, request);
@@ -293,14 +293,14 @@ static struct popped *hand_over_pops(struct batch *batch, enum skv_outcome outco
          state = TAILQ_NEXT(state, link)) {
         struct session *session = &state->session;
         if (outcome != SKV_DONE || session->connection == NULL) {
-            popped_move(&unsent, &state->block.popped);
+            popped_move(&unsent, &state->block.request.popped);
         } else if (session->reply_mode != REPLY_MODE_ON) {
-            popped_discard(state->block.popped);
-            state->block.popped = NULL;
-        } else if (state->block.popped != NULL) {
+            popped_discard(state->block.request.popped);
+            state->block.request.popped = NULL;
+        } else if (state->block.request.popped != NULL) {
             session->transport->send_popped(session->connection, buf_view(&state->reply.buf),
-                                            state->block.popped);
-            state->block.popped = NULL;
+                                            state->block.request.popped);
+            state->block.request.popped = NULL;
             buf_clear(&state->reply.buf);
         }
     }
@@ -352,7 +352,7 @@ void batch_run(void *context)
             session__complete(state, 0);
         } else if (result.outcome != SKV_DONE) {
             deliver_failure(batch, state, &result);
-        } else if (state->block.requested) {
+        } else if (state->block.request.requested) {
             tracking_release(&state->session, &state->reply.buf);
             block_park(state);
         } else {
@@ -362,7 +362,7 @@ void batch_run(void *context)
         }
     }
     if (result.doubt != NULL) {
-        popped__settle(unsent, batch->store, result.doubt);
+        popped_settle(unsent, batch->store, result.doubt);
     } else if (result.outcome == SKV_DONE && unsent != NULL) {
         popped_put_back(unsent);
     } else {

@@ -6,16 +6,20 @@
 #include "base/codec.h"
 #include "base/min_max.h"
 #include "gateway/common/runtime/fiber.h"
-#include "gateway/redis/dispatch/consumer_lines.h"
 #include "gateway/redis/dispatch/pause.h"
-#include "gateway/redis/server/options.h"
-#include "gateway/redis/storage/layout.h"
 #include "gateway/redis/storage/row_watch.h"
 #include "gateway/redis/tracking/tracking.h"
 
 #include <event2/event.h>
 
-enum { TURN_KEYS_MAX = 128, SUCCESSORS_MAX = 256 };
+enum { TURN_KEYS_MAX = 128 };
+
+static uint64_t cost_max = UINT64_MAX;
+
+void session_limit_blocking_memory(uint64_t bytes_max)
+{
+    cost_max = bytes_max;
+}
 
 static size_t cost_of(struct bytes key)
 {
@@ -23,15 +27,14 @@ static size_t cost_of(struct bytes key)
 }
 
 /* The command has read these keys, so the user has permission for them. */
-static void reserve_keys(struct call *call, const struct bytes *keys, size_t count)
+void block_reserve_keys(struct call *call, const struct bytes *keys, size_t count)
 {
-    struct block *block = call->block;
+    struct block_request *block = call->block;
     size_t cost = 0;
     for (size_t i = 0; i < count; i++) {
         cost += cost_of(keys[i]) + 2 * keys[i].size;
     }
-    const struct redis_options *options = redis_options();
-    if (cost > min_of(options->client_bytes_max, options->all_clients_bytes_max)) {
+    if (cost > cost_max) {
         tx_abort(call->tx,
                  "OOM blocking on %zu keys would exceed --client-memory or "
                  "--total-client-memory; use fewer keys",
@@ -46,57 +49,14 @@ static void reserve_keys(struct call *call, const struct bytes *keys, size_t cou
     }
 }
 
-bool call_block(struct call *call, const struct bytes *keys, size_t count, uint64_t timeout_ms)
-{
-    struct block *block = call->block;
-    if (block == NULL || call->nested) {
-        return false;
-    }
-    ASSERT(count > 0);
-    ASSERT((call->command->flags & COMMAND_BLOCKING) != 0);
-    if (!call_was_blocked(call)) {
-        reserve_keys(call, keys, count);
-    }
-    block->requested = true;
-    block->successor_count = 0;
-    block->timeout_ms = timeout_ms;
-    buf_clear(&block->rewrites);
-    return true;
-}
-
-bool call_was_blocked(const struct call *call)
-{
-    return call->block != NULL && call->block->interests != NULL;
-}
-
-void call_rewrite(struct call *call, size_t index, struct bytes argument)
-{
-    ASSERT(call->block->requested);
-    ASSERT(index < call->argc);
-    put_varint(&call->block->rewrites, index);
-    put_sized(&call->block->rewrites, argument);
-}
-
-void call_wait_in_group(struct call *call, struct bytes group)
-{
-    ASSERT(call->block->requested);
-    call->block->consumer_group = layout_hash(0, group) | 1;
-}
-
-void call_wake_successors(struct call *call, uint64_t count)
-{
-    if (call_was_blocked(call)) {
-        call->block->successor_count = (uint32_t)min_of(count, SUCCESSORS_MAX);
-    }
-}
-
 void block_clear(struct session_state *state)
 {
     struct block *block = &state->block;
     if (block->interests != NULL) {
         session__totals.blocked--;
         if (block->woken || state->phase != SESSION_PARKED) {
-            block->interests->owner->wake_count = (uint32_t)max_of(block->successor_count, 1);
+            block->interests->owner->wake_count =
+                (uint32_t)max_of(block->request.successor_count, 1);
         }
     }
     pause_forget(state);
@@ -108,8 +68,8 @@ void block_clear(struct session_state *state)
         event_free(block->next_keys);
     }
     charge_release(&block->charge);
-    buf_deinit(&block->keys);
-    buf_deinit(&block->rewrites);
+    buf_deinit(&block->request.keys);
+    buf_deinit(&block->request.rewrites);
     buf_deinit(&block->arguments);
     free(block->error);
     *block = (struct block){0};
@@ -161,7 +121,7 @@ static void on_timer(evutil_socket_t fd, short events, void *context)
 void block_recheck(struct session_state *state)
 {
     state->block.woken = true;
-    if (state->block.watched_offset == state->block.keys.size) {
+    if (state->block.watched_offset == state->block.request.keys.size) {
         block_wake(state);
     }
 }
@@ -172,7 +132,7 @@ static void watch_next_keys(evutil_socket_t fd, short events, void *context)
     (void)events;
     struct session_state *state = context;
     struct block *block = &state->block;
-    struct reader keys = reader_of(buf_view(&block->keys));
+    struct reader keys = reader_of(buf_view(&block->request.keys));
     (void)get_bytes(&keys, block->watched_offset);
     for (size_t i = 0; i < TURN_KEYS_MAX && reader_left(&keys) > 0; i++) {
         struct bytes key = get_sized(&keys, SIZE_MAX);
@@ -183,7 +143,7 @@ static void watch_next_keys(evutil_socket_t fd, short events, void *context)
             interest_count_bytes(interest->owner, row_watch_cost(key.size));
         }
     }
-    block->watched_offset = block->keys.size - reader_left(&keys);
+    block->watched_offset = block->request.keys.size - reader_left(&keys);
     if (reader_left(&keys) > 0) {
         if (block->next_keys == NULL) {
             block->next_keys = evtimer_new(loop_base(), watch_next_keys, state);
@@ -198,19 +158,20 @@ static void begin(struct session_state *state)
 {
     struct block *block = &state->block;
     static uint64_t last_number;
+    block->request.was_blocked = true;
     block->number = ++last_number;
     block->charge = accounting_charge_of(state->session.store);
-    charge_force(&block->charge, block->cost); /* the run has just released it */
+    charge_force(&block->charge, block->request.cost); /* the run has just released it */
     watch_next_keys(-1, 0, state);
-    block->arguments = block->rewrites;
-    block->rewrites = (struct buf){0};
+    block->arguments = block->request.rewrites;
+    block->request.rewrites = (struct buf){0};
     for (struct reader reader = reader_of(buf_view(&block->arguments)); reader_left(&reader) > 0;) {
         uint64_t index = get_varint(&reader);
         state->queue.first->argv[index] = get_sized(&reader, SIZE_MAX);
     }
-    if (block->timeout_ms != 0) {
-        struct timeval delay = loop_timeval(block->timeout_ms);
-        block->deadline_ms = loop_monotonic_ms() + block->timeout_ms;
+    if (block->request.timeout_ms != 0) {
+        struct timeval delay = loop_timeval(block->request.timeout_ms);
+        block->deadline_ms = loop_monotonic_ms() + block->request.timeout_ms;
         block->timer = evtimer_new(loop_base(), on_timer, state);
         evtimer_add(block->timer, &delay);
     }

@@ -12,7 +12,7 @@
 #include "base/containers/array.h"
 #include "gateway/common/runtime/loop.h"
 #include "gateway/redis/activity/trace.h"
-#include "gateway/redis/commands/command.h"
+#include "gateway/redis/commands/blocking.h"
 #include "gateway/redis/dispatch/gathering.h"
 #include "gateway/redis/dispatch/session.h"
 #include "gateway/redis/storage/accounting.h"
@@ -81,22 +81,13 @@ struct turn {
 };
 
 struct block {
-    bool requested; /* by the current run, with: */
-    uint64_t timeout_ms;
-    struct buf keys;     /* { sized key } */
-    size_t cost;         /* of watching them */
-    struct buf rewrites; /* { varint index, sized argument } */
-
-    uint64_t consumer_group;  /* a hash of its name; 0: the command is not XREADGROUP */
-    uint32_t successor_count; /* consumer_lines.h */
-
-    struct popped *popped; /* by the current run, or NULL */
+    struct block_request request;
 
     struct interest *interests; /* not NULL while the session is blocked */
     struct buf arguments;       /* the rewrites that the request points into */
-    size_t watched_offset;      /* in `keys`; the later ones have no interest yet */
+    size_t watched_offset;      /* in request.keys; the later ones have no interest yet */
     struct event *next_keys;    /* adds those */
-    struct charge charge;       /* for `keys`, and for the interests that are still to be added */
+    struct charge charge; /* for request.keys, and for the interests that are still to be added */
     struct event *timer;
     uint64_t deadline_ms;
     uint64_t number; /* lower for sessions that blocked earlier */
@@ -129,6 +120,7 @@ struct session_state {
     struct request_queue queue;
     struct reply reply;
     TAILQ_ENTRY(session_state) link; /* held, in the scheduler's queue, or in a batch */
+    LIST_ENTRY(session_state) connected_link;
     struct turn turn;
     ARRAY(struct turn_key) keys; /* of the turn */
     size_t solo_count;           /* the next so many requests each get a transaction of their own */
@@ -167,6 +159,7 @@ struct batch {
 
 /* ---- session.c ---- */
 extern struct session_totals session__totals;
+extern LIST_HEAD(session_list, session_state) session__connected; /* until session_close */
 void request_queue_push(struct request_queue *queue, struct request *request); /* takes */
 struct request *request_queue_pop(struct request_queue *queue);                /* gives */
 void session__set_phase(struct session_state *state, enum session_phase phase);
@@ -183,6 +176,9 @@ void subscribe_order__add(struct session_state *state, struct request *request);
 void subscribe_order__remove(struct session_state *state, const struct request *request);
 /* The session may have blocked. */
 void subscribe_order__notify(struct session_state *state);
+/* For struct session_dispatcher. */
+void subscribe_order__await(const struct session *publisher, struct bytes name,
+                            bool is_shard_channel);
 
 /* ---- held_turns.c ---- */
 /* Passes the session's new turn to scheduler_enqueue, now or after a short wait. */
@@ -234,6 +230,8 @@ void interest_remove_all(struct interest **list);
 void interest_notify(const struct object *object);
 
 /* ---- blocking.c ---- */
+/* For struct session_dispatcher. */
+void block_reserve_keys(struct call *call, const struct bytes *keys, size_t count);
 /* After a committed run in which the first request called call_block. */
 void block_park(struct session_state *state);
 void block_wake(struct session_state *state);
@@ -250,10 +248,6 @@ void wait_line_leave(struct interest *interest);
 /* The session's turn was split. If it is blocked, this wakes the clients that it has replaced. */
 void wait_lines_bypass(const struct session_state *state);
 void wait_lines_notify(const struct interesting_key *key, const struct object *object);
-
-/* ---- popped.c ---- */
-/* Suspends. Takes `list` and `doubt`, and puts the elements back if the commit was executed. */
-void popped__settle(struct popped *list, struct store *store, struct tx_doubt *doubt);
 
 /* ---- multi.c ---- */
 bool multi_is_start(const struct request *request);

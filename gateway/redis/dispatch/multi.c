@@ -3,7 +3,7 @@
 
 #include "gateway/common/memory/byte_queue.h"
 #include "gateway/common/runtime/fiber.h"
-#include "gateway/redis/commands/groups.h"
+#include "gateway/redis/dispatch/groups.h"
 #include "gateway/redis/storage/placeholder.h"
 
 enum { IMMEDIATE_REMOVALS_MAX = 16 * 1024, IMMEDIATE_BYTES_MAX = 32 * 1024 * 1024 };

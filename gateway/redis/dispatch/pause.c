@@ -1,12 +1,12 @@
 /* See pause.h. Each pause has a fiber, which ends and frees it. */
 #include "gateway/redis/dispatch/pause.h"
 
+#include "base/containers/hash_table.h"
 #include "base/min_max.h"
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/common/runtime/wait_queue.h"
 #include "gateway/redis/commands/arguments.h"
-#include "gateway/redis/commands/groups.h"
-#include "gateway/redis/server/connection.h"
+#include "gateway/redis/dispatch/groups.h"
 
 enum { DRAIN_POLL_MS = 5, SLEEP_MS_MAX = 3600 * 1000 };
 
@@ -125,9 +125,9 @@ static void await_end(void *context)
 
 static bool has_running_writes(uint64_t user)
 {
-    for (size_t i = 0; i < connections_count(); i++) {
-        const struct session_state *state = (struct session_state *)connections_at(i)->session;
-        if (state != NULL && state->session.user == user && state->turn.writes &&
+    for (const struct session_state *state = LIST_FIRST(&session__connected); state != NULL;
+         state = LIST_NEXT(state, connected_link)) {
+        if (state->session.user == user && state->turn.writes &&
             (state->phase == SESSION_WAITING || state->phase == SESSION_RUNNING)) {
             return true;
         }

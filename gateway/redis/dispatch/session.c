@@ -5,6 +5,7 @@
 #include "base/metrics.h"
 #include "base/min_max.h"
 #include "gateway/common/memory/byte_queue.h"
+#include "gateway/redis/commands/removals.h"
 #include "gateway/redis/dispatch/internal.h"
 #include "gateway/redis/dispatch/pause.h"
 #include "gateway/redis/pubsub/pubsub.h"
@@ -21,12 +22,14 @@ enum {
 METRIC(redis_command_count, COUNTER, "commands that the gateway has answered")
 
 struct session_totals session__totals;
+struct session_list session__connected;
 
 struct session_totals session_totals(void)
 {
     session__totals.commands = metric_get(&redis_command_count);
     struct session_totals totals = session__totals;
     totals.blocked += pause_waiting_count();
+    totals.running += popped_pending_count();
     return totals;
 }
 
@@ -135,7 +138,7 @@ static void send_replies(struct session_state *state)
 void session__complete(struct session_state *state, size_t count)
 {
     struct session *session = &state->session;
-    if (count > 0 && state->block.keys.data != NULL) {
+    if (count > 0 && state->block.request.keys.data != NULL) {
         block_clear(state);
     }
     for (size_t i = 0; i < count; i++) {
@@ -293,11 +296,30 @@ static void advance(void *context)
     }
 }
 
+static void execute_tracked(struct call *call)
+{
+    tracking_run_command(call, removals_run);
+}
+
+static void execute(struct call *call)
+{
+    trace_call(call, call->session->tracking_turn != NULL ? execute_tracked : removals_run);
+}
+
+static const struct session_dispatcher dispatcher = {
+    .execute = execute,
+    .reserve_keys = block_reserve_keys,
+    .multi_count = session_multi_count,
+    .await_subscriptions = subscribe_order__await,
+};
+
 struct session *session_open(const struct session_transport *transport, void *connection,
                              struct store *store)
 {
     struct session_state *state = mem_calloc(1, sizeof(*state));
-    state->session = (struct session){.transport = transport, .connection = connection};
+    state->session = (struct session){
+        .transport = transport, .dispatcher = &dispatcher, .connection = connection};
+    LIST_INSERT_HEAD(&session__connected, state, connected_link);
     state->session.trace = &state->trace;
     state->advance = (struct loop_task){.run = advance, .context = state};
     session_set_store(&state->session, store);
@@ -306,6 +328,8 @@ struct session *session_open(const struct session_transport *transport, void *co
 
 void session_close(struct session *session)
 {
+    ASSERT(session->connection != NULL);
+    LIST_REMOVE((struct session_state *)session, connected_link);
     session->connection = NULL;
     session_resume(session);
 }

@@ -1,13 +1,13 @@
-/* See subscribe_order.h.
+/* Keeps a PUBLISH from overtaking a SUBSCRIBE that the gateway has read earlier. Redis runs commands
+ * in that order, so clients such as redis-py publish without waiting for the confirmation.
  *
  * A publisher waits only for requests with a lower number than its own, so two sessions never wait for
  * each other. As in Redis, it does not wait for a client that is blocked or paused. Only a user who may
  * read the channel can delay its publishers. */
-#include "gateway/redis/dispatch/subscribe_order.h"
+#include "gateway/redis/dispatch/internal.h"
 
 #include "gateway/common/runtime/wait_queue.h"
 #include "gateway/redis/commands/pattern.h"
-#include "gateway/redis/dispatch/internal.h"
 #include "gateway/redis/pubsub/message.h"
 #include "gateway/redis/pubsub/space.h"
 
@@ -147,8 +147,10 @@ static bool may_delay(const struct session_state *state, const struct store *pub
                         buf_view(&channel_space_of(publisher)->messages)));
 }
 
-void subscribe_order_await(const struct session *publisher, struct topic channel)
+void subscribe_order__await(const struct session *publisher, struct bytes name,
+                            bool is_shard_channel)
 {
+    struct topic channel = {is_shard_channel ? TOPIC_SHARD_CHANNEL : TOPIC_CHANNEL, name};
     uint64_t number = ((const struct session_state *)publisher)->turn.running_number;
     struct session_state *at = LIST_FIRST(&sessions);
     uint64_t deadline_ms = at != NULL ? loop_monotonic_ms() + WAIT_MS_MAX : 0;

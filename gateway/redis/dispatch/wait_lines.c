@@ -155,7 +155,7 @@ static struct wait_line *line_of(struct interesting_key *key, const struct sessi
                                      .store = state->session.store,
                                      .command = state->queue.first->command,
                                      .groups = state->turn.groups,
-                                     .consumer_group = state->block.consumer_group};
+                                     .consumer_group = state->block.request.consumer_group};
     struct wait_line *line = LIST_FIRST(&key->lines);
     while (line != NULL &&
            (line->store != wanted.store || line->command != wanted.command ||

@@ -2,11 +2,11 @@
 
 #include "base/containers/hash_table.h"
 #include "base/min_max.h"
+#include "gateway/common/process/options.h"
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/common/runtime/loop.h"
 #include "gateway/redis/commands/arguments.h"
-#include "gateway/redis/dispatch/session.h"
-#include "gateway/redis/server/login.h"
+#include "gateway/redis/commands/session.h"
 #include "gateway/redis/storage/cluster_time.h"
 #include "gateway/redis/storage/event_setting.h"
 #include "gateway/redis/storage/import_mark.h"
@@ -84,7 +84,7 @@ static struct answer *last_answer(const struct call *call, uint32_t db)
         own = mem_dup(&(struct answers){.user = user}, sizeof(*own));
         hash_table_add(&all, user, own);
     }
-    if (!logins_are_supported()) {
+    if (!gateway_has_users()) {
         own->of_db[db] = (struct answer){true, true, event_setting_of(db)->flags};
     }
     return &own->of_db[db];

@@ -7,13 +7,13 @@
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/common/runtime/loop.h"
 #include "gateway/common/runtime/wait_queue.h"
-#include "gateway/redis/commands/pattern.h"
 #include "gateway/redis/events/sequencer.h"
 #include "gateway/redis/storage/accounting.h"
 #include "gateway/redis/storage/cluster_time.h"
 #include "gateway/redis/storage/event_setting.h"
 #include "gateway/redis/storage/expiry_watch.h"
 #include "gateway/redis/storage/layout.h"
+#include "gateway/redis/storage/row_watch.h"
 #include "proto/node_level.h"
 
 #include <stdio.h>
@@ -39,21 +39,6 @@ struct event_source {
     struct charge charge;
     struct buf channel;
 };
-
-enum event_interest event_interest_of(struct topic topic)
-{
-    static const char *const starts[] = {"__keyspace@", "__keyevent@"};
-    bool is_pattern = topic.kind == TOPIC_PATTERN;
-    struct bytes literal = is_pattern ? pattern_literal_prefix(topic.name) : topic.name;
-    for (size_t i = 0; i < 2 && topic.kind != TOPIC_SHARD_CHANNEL; i++) {
-        struct bytes start = bytes_of_string(starts[i]);
-        if (bytes_has_prefix(literal, start) ||
-            (literal.size < topic.name.size && bytes_has_prefix(start, literal))) {
-            return literal.size >= strlen("__key") ? EVENTS_WANTED : EVENTS_POSSIBLE;
-        }
-    }
-    return EVENTS_UNWANTED;
-}
 
 bool events_are_in_use(void)
 {
@@ -180,10 +165,10 @@ static void publish(struct event_source *source, const struct arrival *arrival, 
     buf_clear(&source->channel);
     buf_append_bytes(&source->channel, bytes_of_string(start));
     buf_append_bytes(&source->channel, is_keyspace ? arrival->key : name);
-    const struct channel_message message = {.channel = {TOPIC_CHANNEL, buf_view(&source->channel)},
-                                            .payload = is_keyspace ? name : arrival->key,
-                                            .position.unix_ns = (arrival->unix_ms + 1) * NS_PER_MS,
-                                            .event_arrived_ms = arrival->arrived_ms};
+    const struct event_message message = {.channel = buf_view(&source->channel),
+                                          .payload = is_keyspace ? name : arrival->key,
+                                          .unix_ms = arrival->unix_ms,
+                                          .arrived_ms = arrival->arrived_ms};
     source->sink.deliver(source->sink.context, &message);
 }
 

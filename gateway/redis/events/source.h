@@ -2,20 +2,21 @@
 #ifndef REDIS_EVENTS_SOURCE_H
 #define REDIS_EVENTS_SOURCE_H
 
-#include "gateway/redis/pubsub/message.h"
+#include "gateway/redis/storage/store.h"
 
-enum event_interest {
-    EVENTS_UNWANTED,
-    EVENTS_POSSIBLE, /* a general pattern, such as "*" */
-    EVENTS_WANTED,   /* it starts with "__key" */
-};
-enum event_interest event_interest_of(struct topic topic);
 /* Whether this gateway has seen that any database has notifications enabled. */
 bool events_are_in_use(void);
 
+struct event_message {
+    struct bytes channel;
+    struct bytes payload;
+    uint64_t unix_ms;    /* of its commit */
+    uint64_t arrived_ms; /* at this gateway */
+};
+
 struct event_sink {
     /* May suspend, and may close the source. */
-    void (*deliver)(void *context, const struct channel_message *message);
+    void (*deliver)(void *context, const struct event_message *message);
     /* Events are missing. The source recovers by itself. */
     void (*lose)(void *context, const char *reason);
     void *context;

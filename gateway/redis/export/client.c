@@ -4,10 +4,10 @@
 #include "base/exposure.h"
 #include "base/flags/empty_flags.h"
 #include "base/flags/secrets.h"
+#include "gateway/common/process/options.h"
 #include "gateway/redis/export/export.h"
 #include "gateway/redis/export/output.h"
 #include "gateway/redis/import/remote.h"
-#include "gateway/redis/server/options.h"
 
 #include <errno.h>
 #include <signal.h>

@@ -2,7 +2,7 @@
 #ifndef REDIS_EXPORT_EXPORT_H
 #define REDIS_EXPORT_EXPORT_H
 
-#include "gateway/redis/dispatch/session.h"
+#include "gateway/redis/commands/session.h"
 
 enum export_format {
     EXPORT_AUTO, /* the first of the next two that can hold the data */

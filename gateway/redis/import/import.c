@@ -5,8 +5,8 @@
 #include "base/exposure.h"
 #include "base/flags/empty_flags.h"
 #include "base/flags/secrets.h"
+#include "gateway/common/process/options.h"
 #include "gateway/redis/import/internal.h"
-#include "gateway/redis/server/options.h"
 
 #include <signal.h>
 #include <unistd.h>

@@ -3,12 +3,12 @@
 #include "gateway/redis/pubsub/directory.h"
 
 #include "base/codec.h"
+#include "gateway/common/process/options.h"
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/common/runtime/loop.h"
 #include "gateway/redis/commands/pattern.h"
 #include "gateway/redis/pubsub/directory_replica.h"
 #include "gateway/redis/pubsub/message.h"
-#include "gateway/redis/server/login.h"
 #include "gateway/redis/storage/accounting.h"
 
 #include <inttypes.h>
@@ -209,7 +209,7 @@ static size_t added_cost(const struct directory_bucket *bucket, struct topic top
 bool subscriber_directory_has_capacity(struct store *store, struct topic topic)
 {
     struct subscriber_directory *directory = directory_of(store);
-    return !logins_are_supported() ||
+    return !gateway_has_users() ||
            directory->pattern_cost + added_cost(bucket_of(directory, topic), topic) <=
                PATTERN_COST_MAX;
 }

@@ -1,10 +1,11 @@
 #include "gateway/redis/pubsub/feed.h"
 
+#include "base/clock.h"
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/pattern.h"
+#include "gateway/redis/pubsub/pubsub.h"
 #include "gateway/redis/pubsub/subscriber.h"
 #include "gateway/redis/storage/layout.h"
-#include "gateway/redis/tracking/tracking.h"
 
 enum { LARGE_MESSAGE_BYTES = 16 * 1024, DRAIN_WAIT_MS = 2000, DRAIN_POLL_MS = 5 };
 
@@ -15,6 +16,21 @@ struct audience {
 };
 
 static struct hash_table feeds; /* those that have not failed */
+
+enum event_interest event_interest_of(struct topic topic)
+{
+    static const char *const starts[] = {"__keyspace@", "__keyevent@"};
+    bool is_pattern = topic.kind == TOPIC_PATTERN;
+    struct bytes literal = is_pattern ? pattern_literal_prefix(topic.name) : topic.name;
+    for (size_t i = 0; i < 2 && topic.kind != TOPIC_SHARD_CHANNEL; i++) {
+        struct bytes start = bytes_of_string(starts[i]);
+        if (bytes_has_prefix(literal, start) ||
+            (literal.size < topic.name.size && bytes_has_prefix(start, literal))) {
+            return literal.size >= strlen("__key") ? EVENTS_WANTED : EVENTS_POSSIBLE;
+        }
+    }
+    return EVENTS_UNWANTED;
+}
 
 static uint64_t hash_of(const struct channel_feed *feed)
 {
@@ -175,11 +191,15 @@ struct channel_feed *channel_feed_acquire(struct store *store, struct topic scop
     return feed;
 }
 
-static void deliver_event(void *context, const struct channel_message *message)
+static void deliver_event(void *context, const struct event_message *event)
 {
+    const struct channel_message message = {.channel = {TOPIC_CHANNEL, event->channel},
+                                            .payload = event->payload,
+                                            .position.unix_ns = (event->unix_ms + 1) * NS_PER_MS,
+                                            .event_arrived_ms = event->arrived_ms};
     struct channel_feed *feed = context;
     feed->references++;
-    deliver(feed, message, REORDER_HELD);
+    deliver(feed, &message, REORDER_HELD);
     channel_feed_release(feed);
 }
 

@@ -9,6 +9,14 @@
 #include "gateway/redis/pubsub/reorder.h"
 #include "gateway/redis/pubsub/space.h"
 
+/* Whether a topic can match the channels of keyspace events. */
+enum event_interest {
+    EVENTS_UNWANTED,
+    EVENTS_POSSIBLE, /* a general pattern, such as "*" */
+    EVENTS_WANTED,   /* it starts with "__key" */
+};
+enum event_interest event_interest_of(struct topic topic);
+
 /* A subscription's membership in a feed. */
 struct feed_member {
     struct subscription *subscription;

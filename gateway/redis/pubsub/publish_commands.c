@@ -1,15 +1,15 @@
 /* PUBLISH, SPUBLISH and PUBSUB. */
 #include "base/min_max.h"
+#include "gateway/common/process/options.h"
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/common/runtime/loop.h"
 #include "gateway/redis/commands/arguments.h"
-#include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/pattern.h"
 #include "gateway/redis/commands/server/introspection.h"
-#include "gateway/redis/dispatch/subscribe_order.h"
+#include "gateway/redis/commands/session.h"
 #include "gateway/redis/pubsub/directory.h"
+#include "gateway/redis/pubsub/groups.h"
 #include "gateway/redis/pubsub/message.h"
-#include "gateway/redis/server/login.h"
 #include "gateway/redis/storage/layout.h"
 
 #include <string.h>
@@ -90,7 +90,7 @@ static bool cursor_add_match(struct tx *tx, struct topic_cursor *cursor)
 /* Suspends. Tries SKV_TTL, or an SKV_CAS that cannot succeed, on the topic's row. */
 static bool is_permitted(struct tx *tx, enum skv_op op, struct topic topic)
 {
-    if (!logins_are_supported()) {
+    if (!gateway_has_users()) {
         return true;
     }
     struct buf key = {0};
@@ -153,7 +153,8 @@ static void publish(struct call *call, enum topic_kind kind)
         return;
     }
     channel_space_select(call);
-    subscribe_order_await(call->session, channel);
+    call->session->dispatcher->await_subscriptions(call->session, channel.name,
+                                                   kind == TOPIC_SHARD_CHANNEL);
     int64_t count = subscriber_directory_count(call->tx, channel, receives);
     channel_publish(call->tx, channel, call->argv[2]);
     reply_integer(call->reply, count);

@@ -2,7 +2,10 @@
 #ifndef REDIS_PUBSUB_PUBSUB_H
 #define REDIS_PUBSUB_PUBSUB_H
 
-#include "gateway/redis/dispatch/session.h"
+#include "gateway/redis/commands/session.h"
+
+/* RESP2 clients receive the redirected invalidations of CLIENT TRACKING on it. */
+#define TRACKING_CHANNEL "__redis__:invalidate"
 
 struct pubsub_counts {
     size_t channels;

@@ -4,10 +4,10 @@
 #include "gateway/redis/pubsub/space.h"
 
 #include "base/rng.h"
+#include "gateway/common/process/options.h"
 #include "gateway/common/runtime/loop.h"
-#include "gateway/redis/dispatch/session.h"
+#include "gateway/redis/commands/session.h"
 #include "gateway/redis/pubsub/message.h"
-#include "gateway/redis/server/login.h"
 #include "gateway/redis/storage/layout.h"
 
 #include <inttypes.h>
@@ -130,7 +130,7 @@ void channel_space_select(struct call *call)
 {
     struct space_probe probe = {.store = tx_store(call->tx)};
     struct selection *selection = selection_of(probe.store);
-    if (!logins_are_supported() || loop_monotonic_ms() < selection->valid_until_ms) {
+    if (!gateway_has_users() || loop_monotonic_ms() < selection->valid_until_ms) {
         return;
     }
     probe.timeout_ms = selection->space != NULL ? PUBSUB_WAIT_MS : store_timeout_ms(probe.store);

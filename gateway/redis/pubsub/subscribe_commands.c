@@ -3,8 +3,9 @@
  * They use no object, so they run once, and their reply is sent before any further message. */
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/common/runtime/loop.h"
-#include "gateway/redis/commands/groups.h"
+#include "gateway/redis/protocol/request.h"
 #include "gateway/redis/pubsub/directory.h"
+#include "gateway/redis/pubsub/groups.h"
 #include "gateway/redis/pubsub/subscriber.h"
 
 enum {

@@ -3,10 +3,10 @@
 #include "base/containers/hash_table.h"
 #include "base/min_max.h"
 #include "client/batching.h"
+#include "gateway/common/process/options.h"
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/common/runtime/loop.h"
 #include "gateway/common/runtime/wait_queue.h"
-#include "gateway/redis/server/login.h"
 #include "proto/access.h"
 
 enum { ROUND_COUNT_MAX = 256, ROUND_TIMEOUT_MS = 2000, DENIED_RETRY_MS = 60 * 1000 };
@@ -72,7 +72,7 @@ static void pay(void *context)
 
 void script_rate_count(struct store *store)
 {
-    if (!logins_are_supported()) {
+    if (!gateway_has_users()) {
         return;
     }
     struct debt *debt = hash_table_find(&debts, (uintptr_t)store, has_store, store);

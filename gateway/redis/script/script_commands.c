@@ -1,8 +1,8 @@
 /* EVAL and SCRIPT. */
 #include "base/limits/budget.h"
 #include "gateway/redis/commands/arguments.h"
-#include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/server/introspection.h"
+#include "gateway/redis/script/groups.h"
 #include "gateway/redis/script/invoke.h"
 #include "gateway/redis/script/libraries.h"
 #include "gateway/redis/script/sources.h"

@@ -3,10 +3,10 @@
 #include "base/containers/hash_table.h"
 #include "base/limits/budget.h"
 #include "base/min_max.h"
+#include "gateway/common/process/options.h"
 #include "gateway/common/runtime/fiber.h"
-#include "gateway/redis/dispatch/session.h"
+#include "gateway/redis/commands/session.h"
 #include "gateway/redis/script/script.h"
-#include "gateway/redis/server/login.h"
 #include "gateway/redis/storage/layout.h"
 
 /* The newer interface allocates, which an abort would leak. */
@@ -196,7 +196,7 @@ static struct row_key user_key(uint64_t user, const char *suffix)
     struct row_key key;
     (void)snprintf(key.text, sizeof(key.text), "%sscript:user:%016" PRIx64 ":%s", layout_prefix(),
                    user, suffix);
-    return logins_are_supported() ? key : unowned_key(suffix);
+    return gateway_has_users() ? key : unowned_key(suffix);
 }
 
 /* A full cluster must still accept scripts, which may be how the application deletes data. */
@@ -248,7 +248,7 @@ static bool fetch(const struct call *call, const struct script_id *id, struct by
 {
     struct skv_result result =
         run_on_row(call->tx, SKV_GET, user_key(call->session->user, id->hex), BYTES_EMPTY);
-    if (result.code != SKV_OK && logins_are_supported()) {
+    if (result.code != SKV_OK && gateway_has_users()) {
         result = run_on_row(call->tx, SKV_GET, unowned_key(id->hex), BYTES_EMPTY);
     }
     if (result.code != SKV_OK) {
@@ -316,8 +316,7 @@ static const char after_ids[] = "g";
 
 bool script_source_delete_stored(struct tx *tx, uint64_t user)
 {
-    return !logins_are_supported() ||
-           delete_rows(tx, user_key(user, ""), user_key(user, after_ids));
+    return !gateway_has_users() || delete_rows(tx, user_key(user, ""), user_key(user, after_ids));
 }
 
 void script_source_flush(const struct call *call)

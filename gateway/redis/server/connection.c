@@ -207,6 +207,25 @@ static void transport_progress(void *context)
     loop_defer(&connection->task);
 }
 
+static const char *transport_peer(const void *context)
+{
+    const struct redis_connection *connection = context;
+    return connection->socket.peer;
+}
+
+static const char *transport_name(const void *context)
+{
+    const struct redis_connection *connection = context;
+    return connection->labels.name != NULL ? connection->labels.name : "";
+}
+
+static struct session *transport_find_client(uint64_t client_id)
+{
+    const struct redis_connection *connection = connections_find(client_id);
+    return connection != NULL && connection->state < CONNECTION_FLUSHING ? connection->session
+                                                                         : NULL;
+}
+
 static const struct session_transport transport = {
     .send = transport_send,
     .send_buffer = transport_send_buffer,
@@ -214,6 +233,9 @@ static const struct session_transport transport = {
     .unsent_bytes = transport_unsent_bytes,
     .close = transport_close,
     .progress = transport_progress,
+    .peer = transport_peer,
+    .name = transport_name,
+    .find_client = transport_find_client,
 };
 
 /* ---- serving ---- */

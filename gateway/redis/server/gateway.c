@@ -2,6 +2,7 @@
 #include "gateway/redis/server/gateway.h"
 
 #include "base/clock.h"
+#include "base/min_max.h"
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/collections/hash.h"
 #include "gateway/redis/import/target/release.h"
@@ -34,6 +35,8 @@ static const char *init(uint64_t clients_max)
 {
     const struct redis_options *options = redis_options();
     tx_limit_total_memory(options->all_clients_bytes_max);
+    session_limit_blocking_memory(
+        min_of(options->client_bytes_max, options->all_clients_bytes_max));
     script_configure(options->script_timeout_ns / NS_PER_MS, options->script_bytes_max);
     sweeper_purge_with(hash_purge);
     sweeper_visit_with(release_database);
@@ -48,7 +51,7 @@ static int connect_cluster(char why[SKV_ERROR_TEXT_BYTES])
     own_code = logins_connect(own_why);
     snprintf(why, SKV_ERROR_TEXT_BYTES, "%s", own_why);
     /* Clients bring their own tokens, so the gateway itself need not be a user. */
-    return own_code == SKV_DENIED && logins_are_supported() ? SKV_OK : own_code;
+    return own_code == SKV_DENIED && gateway_has_users() ? SKV_OK : own_code;
 }
 
 static void listening(void)

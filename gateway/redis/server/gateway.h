@@ -4,8 +4,6 @@
 
 #include "gateway/common/process/process.h"
 
-#define GATEWAY_REDIS_VERSION "7.0.15" /* the release whose behavior the gateway follows */
-
 extern const struct gateway_service redis_service;
 
 #endif

@@ -85,11 +85,6 @@ int logins_connect(char why[SKV_ERROR_TEXT_BYTES])
     return check.code;
 }
 
-bool logins_are_supported(void)
-{
-    return gateway_options()->cluster_tls.ca != NULL;
-}
-
 /* ---- the cache ---- */
 
 static bool has_digest(const void *item, const void *digest)
@@ -401,7 +396,7 @@ struct store *login_store(const struct login *login)
     if (login != NULL) {
         return login->store;
     }
-    return !logins_are_supported() || redis_options()->allow_anonymous ? own_store : NULL;
+    return !gateway_has_users() || redis_options()->allow_anonymous ? own_store : NULL;
 }
 
 const char *login_user(const struct login *login)

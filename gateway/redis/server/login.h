@@ -8,14 +8,10 @@
 #define LOGIN_DEFAULT_USER   "default"
 #define ERROR_WRONG_PASSWORD "WRONGPASS invalid username-password pair or user is disabled."
 
-enum { LOGINS_MAX = 256 }; /* each has its own threads and connections to the cluster */
-
 struct login;
 
 /* Suspends. Connects with the gateway's own credentials, and returns a skv_code. */
 int logins_connect(char why[SKV_ERROR_TEXT_BYTES]);
-/* False for a cluster without TLS, which has no users. */
-bool logins_are_supported(void);
 /* Call it about once a second. It closes unused logins, and checks the tokens of the others. */
 void logins_tick(void);
 

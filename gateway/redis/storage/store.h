@@ -11,6 +11,9 @@
 /* The event loop leaves the copying of a larger write to a pool thread. */
 enum { STORE_QUICK_WRITE_BYTES = 1024 * 1024 };
 
+/* Of stores for logged-in users. Each has its own threads and connections to the cluster. */
+enum { LOGINS_MAX = 256 };
+
 struct store;
 
 /* How long an operation waits for a key that a transaction has locked. After a short wait, it fails

@@ -4,8 +4,8 @@
 
 #include "base/metrics.h"
 #include "base/min_max.h"
+#include "gateway/common/runtime/loop.h"
 #include "gateway/redis/pubsub/pubsub.h"
-#include "gateway/redis/server/connection.h"
 
 enum {
     PENDING_BYTES_MAX = 4 * 1024 * 1024, /* beyond this, the whole cache is invalidated */
@@ -19,12 +19,8 @@ static struct hash_table scheduled;
 
 struct session *tracking_find_target(const struct session *session, uint64_t client_id)
 {
-    const struct redis_connection *connection = connections_find(client_id);
-    if (connection == NULL || connection->state >= CONNECTION_FLUSHING) {
-        return NULL;
-    }
-    struct session *target = connection->session;
-    return target->store != NULL && target->user == session->user ? target : NULL;
+    struct session *target = session->transport->find_client(client_id);
+    return target != NULL && target->store != NULL && target->user == session->user ? target : NULL;
 }
 
 static void send_bytes(const struct session *session, struct bytes bytes)

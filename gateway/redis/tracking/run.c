@@ -346,7 +346,7 @@ static bool is_named(const struct call *call, const char *prefix)
 static bool ends_caching(const struct call *call)
 {
     return !is_named(call, "client") &&
-           (session_multi_count(call->session) < 0 || is_named(call, "exec"));
+           (call->session->dispatcher->multi_count(call->session) < 0 || is_named(call, "exec"));
 }
 
 void tracking_run_command(struct call *call, void (*execute)(struct call *call))

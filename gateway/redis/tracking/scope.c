@@ -7,8 +7,8 @@
 #include "gateway/redis/tracking/internal.h"
 
 #include "gateway/common/process/log.h"
+#include "gateway/common/process/options.h"
 #include "gateway/common/runtime/loop.h"
-#include "gateway/redis/server/login.h"
 #include "gateway/redis/storage/expiry_watch.h"
 #include "gateway/redis/storage/layout.h"
 #include "gateway/redis/storage/readable_prefix.h"
@@ -171,7 +171,7 @@ static int open_scope(struct tracking_table *table, uint32_t db, struct bytes pr
 {
     table->is_probing = true;
     int code = SKV_OK;
-    if (logins_are_supported()) {
+    if (gateway_has_users()) {
         code = readable_prefix_widen(table->store, db, &prefix, timeout_ms);
     } else {
         prefix.size = 0;

@@ -104,7 +104,7 @@ void tracker_disconnect(const struct tracker *tracker)
 
 void tracking_note_refusal(struct session *session)
 {
-    if (session->tracker != NULL && session_multi_count(session) < 0) {
+    if (session->tracker != NULL && session->dispatcher->multi_count(session) < 0) {
         session->tracker->settings.caching = false;
     }
 }

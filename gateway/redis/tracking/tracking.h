@@ -4,10 +4,7 @@
 #define REDIS_TRACKING_TRACKING_H
 
 #include "gateway/redis/commands/command.h"
-#include "gateway/redis/dispatch/session.h"
-
-/* RESP2 clients receive redirected invalidations on it. */
-#define TRACKING_CHANNEL "__redis__:invalidate"
+#include "gateway/redis/commands/session.h"
 
 /* ---- a transaction's body calls these in this order ---- */
 

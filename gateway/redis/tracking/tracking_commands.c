@@ -1,8 +1,8 @@
 /* The CLIENT subcommands for tracking. They change only the settings of the session's turn. */
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/arguments.h"
-#include "gateway/redis/commands/groups.h"
 #include "gateway/redis/storage/layout.h"
+#include "gateway/redis/tracking/groups.h"
 #include "gateway/redis/tracking/internal.h"
 
 enum { PREFIXES_MAX = 1024, PREFIX_BYTES_MAX = 64 * 1024 }; /* of one client, in total */

@@ -5,6 +5,7 @@
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/multi_pop.h"
 #include "gateway/redis/commands/notify.h"
+#include "gateway/redis/commands/popped.h"
 
 #include <stdio.h>
 

@@ -4,7 +4,7 @@
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/hyperloglog/sketch.h"
 #include "gateway/redis/commands/notify.h"
-#include "gateway/redis/commands/server/config_commands.h"
+#include "gateway/redis/commands/server/thresholds.h"
 #include "gateway/redis/commands/strings/value.h"
 
 #include <stdio.h>
@@ -15,7 +15,7 @@ enum { RUN_TEXT_BYTES = 16 };
 static struct sketch *new_sketch(struct call *call)
 {
     struct sketch *sketch = tx_scratch(call->tx, 1, sizeof(*sketch));
-    sketch->sparse_bytes_max = (size_t)config_hll_sparse_max_bytes();
+    sketch->sparse_bytes_max = (size_t)encoding_thresholds.hll_sparse_max_bytes;
     return sketch;
 }
 

@@ -6,7 +6,7 @@
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/common/runtime/loop.h"
 #include "gateway/common/runtime/wait_queue.h"
-#include "gateway/redis/dispatch/session.h"
+#include "gateway/redis/commands/session.h"
 #include "gateway/redis/storage/accounting.h"
 #include "gateway/redis/storage/layout.h"
 

@@ -1,8 +1,10 @@
 /* The commands that push, pop and move elements at the ends of lists. A list's object_tree is the
  * sequence of its elements, from the left. */
+#include "gateway/redis/commands/blocking.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/multi_pop.h"
 #include "gateway/redis/commands/notify.h"
+#include "gateway/redis/commands/popped.h"
 
 enum list_end { LIST_LEFT, LIST_RIGHT };
 

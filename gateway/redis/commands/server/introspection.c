@@ -34,7 +34,7 @@ const struct catalog_entry *command_catalog(void)
     if (entries.count > 0) {
         return entries.items;
     }
-    for (const struct command_group *group = command_groups; group->title != NULL; group++) {
+    for (const struct command_group *group = command_groups(); group->title != NULL; group++) {
         for (const struct command *command = group->commands; command->name != NULL; command++) {
             struct catalog_entry entry = entry_of(command, group->title);
             if (!reference_is_unsupported(entry.title)) {

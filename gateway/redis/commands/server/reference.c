@@ -2,7 +2,6 @@
 #include "gateway/redis/commands/server/reference.h"
 
 #include "gateway/redis/commands/server/introspection.h"
-#include "gateway/redis/server/gateway.h"
 
 #include <string.h>
 
@@ -137,7 +136,7 @@ static void print_differences(FILE *out, const char *group)
 
 static bool is_first_with_title(const struct command_group *group)
 {
-    const struct command_group *first = command_groups;
+    const struct command_group *first = command_groups();
     while (strcmp(first->title, group->title) != 0) {
         first++;
     }
@@ -156,7 +155,7 @@ void reference_print(FILE *out)
     print_table(out, "Topic|Difference from Redis", general_differences);
     fputs("\n## Limits\n", out);
     print_table(out, "Item|Maximum", limits);
-    for (const struct command_group *group = command_groups; group->title != NULL; group++) {
+    for (const struct command_group *group = command_groups(); group->title != NULL; group++) {
         if (is_first_with_title(group)) {
             fprintf(out, "\n## %s\n\n", group->title);
             print_names(out, group->title);

@@ -5,6 +5,8 @@
 #include <stdbool.h>
 #include <stdio.h>
 
+#define GATEWAY_REDIS_VERSION "7.0.15" /* the release whose behavior the gateway follows */
+
 void reference_print(FILE *out);
 /* Whether the page names this command, such as "SWAPDB", as unsupported. */
 bool reference_is_unsupported(const char *title);

@@ -7,7 +7,7 @@
 #include "gateway/common/runtime/loop.h"
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/commands/groups.h"
-#include "gateway/redis/dispatch/session.h"
+#include "gateway/redis/commands/session.h"
 
 enum {
     ANSWER_MS_MIN = 100,

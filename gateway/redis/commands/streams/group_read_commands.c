@@ -1,11 +1,11 @@
 /* XREADGROUP. A read that finds no new entries writes nothing, so idle consumers cause no commits. */
 #include "base/min_max.h"
+#include "gateway/redis/commands/blocking.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/notify.h"
 #include "gateway/redis/commands/streams/delivery.h"
 #include "gateway/redis/commands/streams/group_calls.h"
 #include "gateway/redis/commands/streams/xread.h"
-#include "gateway/redis/dispatch/consumer_lines.h"
 #include "gateway/redis/storage/shortage.h"
 
 enum {

@@ -1,5 +1,6 @@
 /* XLEN, XRANGE, XREVRANGE and XREAD. */
 #include "gateway/common/runtime/fiber.h"
+#include "gateway/redis/commands/blocking.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/streams/stream.h"
 #include "gateway/redis/commands/streams/xread.h"

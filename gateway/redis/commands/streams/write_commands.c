@@ -2,7 +2,7 @@
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/notify.h"
-#include "gateway/redis/commands/server/config_commands.h"
+#include "gateway/redis/commands/server/thresholds.h"
 #include "gateway/redis/commands/streams/stream.h"
 #include "gateway/redis/storage/hold.h"
 
@@ -83,7 +83,7 @@ static bool check_trim_options(struct call *call, const struct trim_options *tri
 /* Trimming in steps lets most appends leave the stream's first page unchanged. */
 static uint64_t approximate_count(const struct trim_options *trim, uint64_t count, bool is_all)
 {
-    int64_t setting = config_stream_node_max_entries();
+    int64_t setting = encoding_thresholds.stream_node_max_entries;
     uint64_t step = setting > 0 && setting <= TRIM_STEP_MAX ? (uint64_t)setting : TRIM_STEP_DEFAULT;
     uint64_t limit = trim->has_limit ? (uint64_t)trim->limit : TRIM_LIMIT_STEPS * step;
     if (limit != 0 && count > limit) {

@@ -2,6 +2,7 @@
 
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/arguments.h"
+#include "gateway/redis/commands/blocking.h"
 
 #define ONLY_FOR_GROUPS " option is only supported by XREADGROUP. You called XREAD instead."
 

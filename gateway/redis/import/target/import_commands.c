@@ -1,11 +1,11 @@
 /* See protocol.h. */
 #include "base/codec.h"
 #include "gateway/common/runtime/fiber.h"
-#include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/keys/listing.h"
 #include "gateway/redis/commands/removals.h"
 #include "gateway/redis/commands/server/introspection.h"
 #include "gateway/redis/commands/streams/group_calls.h"
+#include "gateway/redis/import/groups.h"
 #include "gateway/redis/import/target/lane.h"
 #include "gateway/redis/import/target/release.h"
 #include "gateway/redis/storage/cluster_time.h"

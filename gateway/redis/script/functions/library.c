@@ -2,7 +2,7 @@
 
 #include "base/metrics.h"
 #include "gateway/redis/commands/arguments.h"
-#include "gateway/redis/dispatch/session.h"
+#include "gateway/redis/commands/session.h"
 #include "gateway/redis/protocol/parser.h"
 #include "gateway/redis/script/libraries.h"
 

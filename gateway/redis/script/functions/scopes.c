@@ -1,9 +1,9 @@
 #include "gateway/redis/script/functions/scopes.h"
 
+#include "gateway/common/process/options.h"
 #include "gateway/common/runtime/loop.h"
 #include "gateway/redis/commands/arguments.h"
-#include "gateway/redis/dispatch/session.h"
-#include "gateway/redis/server/login.h"
+#include "gateway/redis/commands/session.h"
 #include "gateway/redis/storage/layout.h"
 
 #include <inttypes.h>
@@ -36,7 +36,7 @@ struct bytes scope_key(struct tx *tx, uint64_t user, enum scope scope)
 
 static bool is_permitted(struct tx *tx, struct bytes key, bool writes)
 {
-    if (!logins_are_supported()) {
+    if (!gateway_has_users()) {
         return true;
     }
     struct buf row = {0};

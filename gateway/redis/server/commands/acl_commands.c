@@ -1,8 +1,8 @@
 /* The ACL commands that change no user. Users belong to the cluster, and shardctl manages them. */
 #include "gateway/redis/commands/arguments.h"
-#include "gateway/redis/commands/groups.h"
-#include "gateway/redis/commands/server/common.h"
 #include "gateway/redis/commands/server/introspection.h"
+#include "gateway/redis/server/commands/caller.h"
+#include "gateway/redis/server/commands/groups.h"
 
 #include <openssl/rand.h>
 

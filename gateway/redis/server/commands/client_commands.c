@@ -1,11 +1,12 @@
 /* CLIENT. A user sees and affects only its own connections to this gateway. */
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/arguments.h"
-#include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/merge_sort.h"
 #include "gateway/redis/commands/server/common.h"
 #include "gateway/redis/commands/server/introspection.h"
 #include "gateway/redis/pubsub/pubsub.h"
+#include "gateway/redis/server/commands/caller.h"
+#include "gateway/redis/server/commands/groups.h"
 #include "gateway/redis/tracking/tracking.h"
 
 #include <inttypes.h>

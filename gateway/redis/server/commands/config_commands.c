@@ -1,17 +1,17 @@
 /* CONFIG. It reports the gateway's behavior under Redis's parameter names. */
-#include "gateway/redis/commands/server/config_commands.h"
-
 #include "base/clock.h"
 #include "base/containers/hash_table.h"
 #include "gateway/common/net/listener.h"
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/activity/slowlog.h"
 #include "gateway/redis/commands/arguments.h"
-#include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/pattern.h"
 #include "gateway/redis/commands/server/common.h"
 #include "gateway/redis/commands/server/introspection.h"
+#include "gateway/redis/commands/server/thresholds.h"
 #include "gateway/redis/events/config.h"
+#include "gateway/redis/server/commands/groups.h"
+#include "gateway/redis/server/connection.h"
 #include "gateway/redis/server/options.h"
 #include "gateway/redis/storage/layout.h"
 #include "gateway/redis/tracking/tracking.h"
@@ -23,6 +23,7 @@ struct parameter {
     const char *text;     /* the value; if NULL, read() or `number` */
     uint64_t (*read)(void);
     int64_t number;
+    int64_t *shared; /* replaces `number`, for all users */
     int64_t min;
     int64_t max; /* 0: clients cannot change it */
     /* For a value that another module keeps. `check` returns why a value is invalid, or NULL;
@@ -101,7 +102,9 @@ static struct parameter parameters[] = {
 
     {{"hash-max-listpack-entries", "hash-max-ziplist-entries"}, .number = 512, .max = INT64_MAX},
     {{"hash-max-listpack-value", "hash-max-ziplist-value"}, .number = 64, .max = INT64_MAX},
-    {{"hll-sparse-max-bytes"}, .number = 3000, .max = INT64_MAX},
+    {{"hll-sparse-max-bytes"},
+     .shared = &encoding_thresholds.hll_sparse_max_bytes,
+     .max = INT64_MAX},
     {{"list-compress-depth"}, .number = 0, .max = INT32_MAX},
     {{"list-max-listpack-size", "list-max-ziplist-size"},
      .number = -2,
@@ -109,7 +112,9 @@ static struct parameter parameters[] = {
      .max = INT32_MAX},
     {{"set-max-intset-entries"}, .number = 512, .max = INT64_MAX},
     {{"stream-node-max-bytes"}, .number = 4096, .max = INT64_MAX},
-    {{"stream-node-max-entries"}, .number = 100, .max = INT64_MAX},
+    {{"stream-node-max-entries"},
+     .shared = &encoding_thresholds.stream_node_max_entries,
+     .max = INT64_MAX},
     {{"zset-max-listpack-entries", "zset-max-ziplist-entries"}, .number = 128, .max = INT64_MAX},
     {{"zset-max-listpack-value", "zset-max-ziplist-value"}, .number = 64, .max = INT64_MAX},
 };
@@ -132,16 +137,6 @@ static struct parameter *find_parameter(struct bytes name)
     return NULL;
 }
 
-int64_t config_stream_node_max_entries(void)
-{
-    return find_parameter(bytes_of_string("stream-node-max-entries"))->number;
-}
-
-int64_t config_hll_sparse_max_bytes(void)
-{
-    return find_parameter(bytes_of_string("hll-sparse-max-bytes"))->number;
-}
-
 struct user_numbers {
     uint64_t user;
     int64_t numbers[NAME_COUNT / 2];
@@ -156,9 +151,12 @@ static bool has_user(const void *numbers, const void *user)
 static int64_t *number_of(const struct call *call, const struct parameter *parameter, bool changes)
 {
     static struct hash_table copies;
+    if (parameter->shared != NULL) {
+        return parameter->shared;
+    }
     uint64_t user = call->session->user;
     struct user_numbers *own = hash_table_find(&copies, user, has_user, &user);
-    if (own == NULL && changes && logins_are_supported()) {
+    if (own == NULL && changes && gateway_has_users()) {
         own = mem_alloc(sizeof(*own));
         own->user = user;
         for (size_t i = 0; i < NAME_COUNT / 2; i++) {
@@ -251,8 +249,7 @@ static bool check_assignment(struct call *call, size_t index)
         return problem == NULL;
     }
     /* These affect what is stored, and one user must not change that for the others. */
-    bool is_shared = logins_are_supported() && (argument_is(name, "stream-node-max-entries") ||
-                                                argument_is(name, "hll-sparse-max-bytes"));
+    bool is_shared = gateway_has_users() && parameter->shared != NULL;
     if (parameter->max != 0 && !is_shared) {
         return check_number(call, index, parameter);
     }

@@ -1,13 +1,14 @@
 /* Commands that set up and test a connection. */
 #include "base/metrics.h"
 #include "gateway/common/process/log.h"
+#include "gateway/common/process/options.h"
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/arguments.h"
-#include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/long_reply.h"
-#include "gateway/redis/commands/server/common.h"
+#include "gateway/redis/commands/server/reference.h"
 #include "gateway/redis/pubsub/pubsub.h"
-#include "gateway/redis/server/gateway.h"
+#include "gateway/redis/server/commands/caller.h"
+#include "gateway/redis/server/commands/groups.h"
 #include "gateway/redis/storage/layout.h"
 
 #include <stdlib.h>
@@ -84,7 +85,7 @@ static bool authenticate(struct call *call, struct bytes user, struct bytes toke
 {
     struct login *login = NULL;
     const char *error = NULL;
-    if (logins_are_supported()) {
+    if (gateway_has_users()) {
         error = connection_log_in(call->session, user, token, &login);
     } else if (!bytes_equal(user, bytes_of_string(LOGIN_DEFAULT_USER))) {
         error = ERROR_WRONG_PASSWORD;
@@ -106,7 +107,7 @@ static void run_auth(struct call *call)
     struct bytes user = call->argc == 3 ? call->argv[1] : bytes_of_string(LOGIN_DEFAULT_USER);
     if (call->argc > 3) {
         reply_error(call->reply, ERROR_SYNTAX);
-    } else if (call->argc == 2 && !logins_are_supported()) {
+    } else if (call->argc == 2 && !gateway_has_users()) {
         reply_error(call->reply, "ERR AUTH <password> called without any password configured for "
                                  "the default user. Are you sure your configuration is correct?");
     } else if (authenticate(call, user, call->argv[call->argc - 1])) {

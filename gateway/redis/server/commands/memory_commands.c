@@ -1,8 +1,8 @@
 /* MEMORY. USAGE estimates a key's size from a bounded sample of its entries. */
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/arguments.h"
-#include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/server/introspection.h"
+#include "gateway/redis/server/commands/groups.h"
 #include "gateway/redis/server/connection.h"
 
 enum { SAMPLES_DEFAULT = 5, SAMPLES_MAX = 1000 };

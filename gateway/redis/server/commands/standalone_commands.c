@@ -1,9 +1,9 @@
 /* Commands about replication, persistence and modules. The gateway appears as a standalone primary
  * whose writes are all on disk. */
 #include "gateway/redis/commands/arguments.h"
-#include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/server/introspection.h"
-#include "gateway/redis/server/gateway.h"
+#include "gateway/redis/commands/server/reference.h"
+#include "gateway/redis/server/commands/groups.h"
 
 static void run_role(struct call *call)
 {

@@ -11,9 +11,9 @@
 #include "gateway/common/process/log.h"
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/arguments.h"
-#include "gateway/redis/commands/groups.h"
-#include "gateway/redis/commands/server/common.h"
 #include "gateway/redis/export/export.h"
+#include "gateway/redis/server/commands/caller.h"
+#include "gateway/redis/server/commands/groups.h"
 #include "gateway/redis/storage/layout.h"
 
 #include <inttypes.h>

@@ -1,0 +1,3 @@
+# MONITOR, SLOWLOG and the statistics of commands.
+skv_room(NAME gateway/redis/activity
+    USES gateway/redis/commands)

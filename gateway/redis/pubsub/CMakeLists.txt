@@ -1,0 +1,3 @@
+# Publish and subscribe across gateways.
+skv_room(NAME gateway/redis/pubsub
+    USES gateway/redis/events)

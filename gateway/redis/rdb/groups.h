@@ -1,0 +1,9 @@
+/* This module's tables of commands, for server/command_table.c. Each ends with an empty entry. */
+#ifndef REDIS_RDB_GROUPS_H
+#define REDIS_RDB_GROUPS_H
+
+#include "gateway/redis/commands/command.h"
+
+extern const struct command dump_commands[];
+
+#endif
