@@ -6,7 +6,6 @@
 #include "gateway/redis/rdb/loader.h"
 #include "gateway/redis/rdb/reader.h"
 #include "gateway/redis/rdb/writer.h"
-#include "proto/node_level.h"
 
 #include <string.h>
 
@@ -14,14 +13,14 @@ const size_t fuzz_input_bytes_max = 8 * 1024;
 
 /* The transactions have no cluster, and no deadline has passed. */
 /* NOLINTBEGIN(bugprone-reserved-identifier): the linker defines these names. */
-uint32_t __wrap_cluster_feature_level(void);
+bool __wrap_cluster_time_is_synchronized(void);
 int64_t __wrap_cluster_time_ms(void);
 bool __wrap_store_was_limited(const struct store *store);
 /* NOLINTEND(bugprone-reserved-identifier) */
 
-uint32_t __wrap_cluster_feature_level(void)
+bool __wrap_cluster_time_is_synchronized(void)
 {
-    return NODE_LEVEL_V0_4;
+    return true;
 }
 
 int64_t __wrap_cluster_time_ms(void)

@@ -5,6 +5,7 @@
 
 #include "base/containers/array.h"
 #include "gateway/redis/storage/layout.h"
+#include "gateway/redis/storage/legacy/intents.h"
 #include "gateway/redis/storage/transaction/head.h"
 
 #include <setjmp.h>

@@ -186,8 +186,7 @@ struct skv_result etcd_cluster_commit(const struct etcd_cluster *cluster,
     if (!is_removal || result.outcome != SKV_NOT_DONE || result.code != SKV_NO_SPACE) {
         return result;
     }
-    struct skv_result second = transact(cluster, steps, count, CLIENT_OVERDRAFT);
-    return second.outcome == SKV_NOT_DONE && second.code == SKV_UNSUPPORTED ? result : second;
+    return transact(cluster, steps, count, CLIENT_OVERDRAFT);
 }
 
 enum etcd_error etcd_cluster_replace_head(const struct etcd_cluster *cluster, uint64_t version,

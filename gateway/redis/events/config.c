@@ -7,11 +7,9 @@
 #include "gateway/common/runtime/loop.h"
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/commands/session.h"
-#include "gateway/redis/storage/cluster_time.h"
 #include "gateway/redis/storage/event_setting.h"
 #include "gateway/redis/storage/import_mark.h"
 #include "gateway/redis/storage/layout.h"
-#include "proto/node_level.h"
 
 #include <string.h>
 
@@ -114,7 +112,7 @@ static bool read_setting(struct call *call, uint32_t db, struct bytes *text)
 struct bytes events_config_get(struct call *call)
 {
     struct bytes text = BYTES_EMPTY;
-    for (uint32_t i = 0; i < LAYOUT_DATABASES && cluster_feature_level() >= NODE_LEVEL_V0_4; i++) {
+    for (uint32_t i = 0; i < LAYOUT_DATABASES; i++) {
         if (read_setting(call, (call->db + i) % LAYOUT_DATABASES, &text)) {
             break;
         }
@@ -127,16 +125,12 @@ struct bytes events_config_get(struct call *call)
     return event_flags_format(flags, tx_scratch(call->tx, EVENT_LETTERS_MAX, 1));
 }
 
-const char *events_config_check(struct call *call, struct bytes value)
+const char *events_config_check(struct bytes value)
 {
     uint32_t flags = 0;
-    if (!event_flags_parse(value, &flags)) {
-        return "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.";
-    }
-    if (flags != 0) {
-        tx_require_upgrade(call->tx, "keyspace notifications");
-    }
-    return NULL;
+    return event_flags_parse(value, &flags)
+               ? NULL
+               : "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.";
 }
 
 /* Keeps the mark of an import. */
@@ -160,9 +154,6 @@ static bool replace_letters(struct tx *tx, uint32_t db, struct bytes stored, str
 
 void events_config_set(struct call *call, struct bytes value)
 {
-    if (cluster_feature_level() < NODE_LEVEL_V0_4) {
-        return; /* the value is empty */
-    }
     char letters[EVENT_LETTERS_MAX];
     uint32_t flags = 0;
     (void)event_flags_parse(value, &flags);

@@ -6,7 +6,7 @@
 
 /* The setting of the selected database, or else of the first one that the user may use. */
 struct bytes events_config_get(struct call *call);
-const char *events_config_check(struct call *call, struct bytes value);
+const char *events_config_check(struct bytes value);
 /* Changes each database that the user may write as a whole. */
 void events_config_set(struct call *call, struct bytes value);
 

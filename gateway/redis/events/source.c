@@ -9,12 +9,10 @@
 #include "gateway/common/runtime/wait_queue.h"
 #include "gateway/redis/events/sequencer.h"
 #include "gateway/redis/storage/accounting.h"
-#include "gateway/redis/storage/cluster_time.h"
 #include "gateway/redis/storage/event_setting.h"
 #include "gateway/redis/storage/expiry_watch.h"
 #include "gateway/redis/storage/layout.h"
 #include "gateway/redis/storage/row_watch.h"
-#include "proto/node_level.h"
 
 #include <stdio.h>
 
@@ -28,7 +26,7 @@ enum {
 struct event_source {
     struct store *store;
     struct event_sink sink;
-    struct row_listener *listener; /* NULL: the upgrade is not finalized, or the watch has failed */
+    struct row_listener *listener; /* NULL: the watch has failed */
     struct expiry_watch *expiry_watch;
     uint64_t restart_ms;
     bool is_open;
@@ -128,7 +126,7 @@ static void on_row_event(void *context, const struct row_event *event)
 static void start_watching(struct event_source *source)
 {
     source->restart_ms = loop_monotonic_ms() + RETRY_MS;
-    if (source->listener == NULL && cluster_feature_level() >= NODE_LEVEL_V0_4) {
+    if (source->listener == NULL) {
         source->error[0] = '\0';
         source->listener = row_watch_add_filtered(source->store, bytes_of_string(layout_prefix()),
                                                   WATCH_FILTER_REDIS_EVENTS, on_row_event, source);

@@ -373,7 +373,7 @@ static void check_access(struct tx *tx, void *context)
 {
     struct exporter *exporter = context;
     const struct export_request *request = exporter->request;
-    tx_require_upgrade(tx, "exports");
+    tx_require_cluster_time(tx);
     exporter->reads_all_functions =
         !request->own_functions &&
         may_read(tx, exporter, LAYOUT_FUNCTIONS, bytes_of_string(SCOPE_PRIVATE_PREFIX));

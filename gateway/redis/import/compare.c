@@ -54,12 +54,6 @@ static void report_losses(struct import *import, const struct value_reader *sour
         import__report_loss(import, source->key, IMPORT_LOSS_TOTAL, IMPORT_FOREIGN_TYPE);
     } else if (source->stream.has_producers) {
         import__report_loss(import, source->key, IMPORT_LOSS_PARTIAL, RDB_OMISSION_IDMP);
-    } else if (source->stream.has_groups && !import->target_is_current) {
-        import__report_loss(import, source->key, IMPORT_LOSS_PARTIAL,
-                            "the stream is copied without its consumer groups");
-    } else if (source->is_hyperloglog && !import->target_is_current) {
-        import__report_loss(import, source->key, IMPORT_LOSS_PARTIAL,
-                            "the HyperLogLog is copied as a string; the gateway has no PFCOUNT");
     }
 }
 
@@ -114,13 +108,11 @@ size_t import__compare(struct import *import, const struct key_batch *batch, siz
     value_drop_empty(sources, count);
     read_values(sources, count, size_max);
     read_values(targets, count, size_max);
-    if (import->target_is_current) {
-        import__read_field_ttls(sources, import->source_has_field_ttls ? count : 0, NULL);
-        import__read_field_ttls(targets, count, NULL);
-        for (size_t i = 0; i < count; i++) {
-            import__read_groups(&sources[i], NULL);
-            import__read_groups(&targets[i], NULL);
-        }
+    import__read_field_ttls(sources, import->source_has_field_ttls ? count : 0, NULL);
+    import__read_field_ttls(targets, count, NULL);
+    for (size_t i = 0; i < count; i++) {
+        import__read_groups(&sources[i], NULL);
+        import__read_groups(&targets[i], NULL);
     }
     /* A key that has expired by now may have vanished between any two of these reads. */
     int64_t source_ms = remote_now_ms(import->source);

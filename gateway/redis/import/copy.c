@@ -174,9 +174,7 @@ static void copy_large(struct copier *copier, struct value_reader *value)
         write_chunk(target, value, value_receive_chunk(value));
         track(copier, value->key);
     }
-    if (copier->import->target_is_current) {
-        import__read_groups(value, copier);
-    }
+    import__read_groups(value, copier);
     finish_value(target, value);
     track(copier, value->key);
     flush(copier); /* the marker must remain if a write has failed */
@@ -261,7 +259,7 @@ void import__copy(struct import *import, const struct key_batch *batch)
             copy_large(&copier, &values[i]);
         }
     }
-    if (import->source_has_field_ttls && import->target_is_current) {
+    if (import->source_has_field_ttls) {
         import__read_field_ttls(values, count, &copier);
     }
     flush(&copier);

@@ -162,8 +162,7 @@ static bool copy_server(struct import *import)
     }
     bool prefers_replication =
         replicate || import->is_cluster || import->seed_key_count >= REPLICATED_KEYS_MIN;
-    if (!follow &&
-        (scan || passes_max == 0 || !prefers_replication || !import->target_is_current)) {
+    if (!follow && (scan || passes_max == 0 || !prefers_replication)) {
         return import__run_passes(import);
     }
     bool is_complete = false;

@@ -52,7 +52,6 @@ struct import {
     uint64_t seed_identity; /* survey.c */
     bool source_uses_pttl;
     bool source_has_field_ttls; /* the commands */
-    bool target_is_current;     /* it has all features of version 0.4 */
     bool uses_dump;
     struct remote *source; /* of the current batch */
     struct remote *target;

@@ -42,6 +42,10 @@ void import__check_target(const struct import *import)
     if (strstr(remote_read_as(import->target, REDIS_REPLY_STRING)->str, GATEWAY_FIELD) == NULL) {
         remote_fail(import->target, "it is not a shardkv gateway; check --to");
     }
+    remote_send(import->target, "IMPORT STATE");
+    if (remote_is_error(remote_read(import->target), "ERR unknown command")) {
+        remote_fail(import->target, "it is a gateway of version 0.3; upgrade it");
+    }
 }
 
 /* Two gateways may serve the same data. Refusing every gateway as a source rules that out, and also
@@ -78,8 +82,7 @@ static void report_server_losses(struct import *import, const char *info)
             continue;
         }
         if (import__admit_database(import, db) &&
-            info_keyspace(info, (unsigned)db).has_field_ttls &&
-            !(import->target_is_current && import->source_has_field_ttls)) {
+            info_keyspace(info, (unsigned)db).has_field_ttls && !import->source_has_field_ttls) {
             char text[128];
             snprintf(text, sizeof(text), "db %lu: hash fields are copied without their TTLs", db);
             import__report_server_loss(import, text);
@@ -153,11 +156,7 @@ void import__survey(struct import *import)
     check_clocks(import);
     import->source_uses_pttl = !has_command(import->source, "PEXPIRETIME" PROBE);
     import->source_has_field_ttls = has_command(import->source, "HPEXPIRETIME" PROBE " FIELDS 1 a");
-    remote_send(import->target, "IMPORT STATE");
-    const redisReply *state = remote_read(import->target);
-    import->target_is_current =
-        state->type == REDIS_REPLY_STRING || remote_is_error(state, "NOPERM");
-    import->uses_dump = import->target_is_current && has_command(import->source, "DUMP" PROBE);
+    import->uses_dump = has_command(import->source, "DUMP" PROBE);
 }
 
 void import__recheck_source(struct import *import)

@@ -187,11 +187,11 @@ static size_t consume_string(struct value_reader *reader, struct value_chunk *ch
 {
     const redisReply *text = remote_expect(reader->remote, chunk->data, REDIS_REPLY_STRING);
     /* After the magic come the encoding, 0 or 1, and three zero bytes. */
-    reader->is_hyperloglog |=
+    bool has_header =
         reader->position == 0 && text->len >= HYPERLOGLOG_HEADER_BYTES &&
         (memcmp(text->str, "HYLL\0\0\0\0", 8) == 0 || memcmp(text->str, "HYLL\1\0\0\0", 8) == 0);
     /* The rest of the header caches the count, which a read can change. */
-    size_t skipped = reader->is_hyperloglog && reader->position == 0 ? HYPERLOGLOG_HEADER_BYTES : 0;
+    size_t skipped = has_header ? HYPERLOGLOG_HEADER_BYTES : 0;
     reader->digest = chain(reader->digest, bytes_of(text->str + skipped, text->len - skipped));
     reader->position += text->len;
     reader->is_done = text->len == 0 || reader->position >= reader->length;

@@ -34,7 +34,6 @@ struct value_reader {
 
     /* From the first chunk. */
     uint64_t length; /* in elements, or in bytes for a string */
-    bool is_hyperloglog;
     struct {
         struct entry_id last_id;
         struct entry_id max_deleted_id;

@@ -4,7 +4,7 @@
  *   value   u8 topic kind, u64 Unix time in nanoseconds at the publishing gateway, payload
  *
  * The tag puts all channels in one shard, so row versions order all messages. A large commit also
- * writes markers to its channels' rows (reorder.h), which older gateways ignore:
+ * writes markers to its channels' rows (reorder.h):
  *
  *   value   u8 0x80 before its messages or 0x81 after them, u64 shared_bytes */
 #ifndef REDIS_PUBSUB_MESSAGE_H

@@ -9,14 +9,13 @@
 #include "gateway/common/runtime/wait_queue.h"
 #include "proto/access.h"
 
-enum { ROUND_COUNT_MAX = 256, ROUND_TIMEOUT_MS = 2000, DENIED_RETRY_MS = 60 * 1000 };
+enum { ROUND_COUNT_MAX = 256, ROUND_TIMEOUT_MS = 2000 };
 
 /* A user's scripts that are not counted yet. It exists while its fiber runs. */
 struct debt {
     struct store *store;
     size_t count;
     uint64_t throttled_count; /* of the client, at the start */
-    bool is_denied;           /* as by servers of version 0.3 */
     bool has_waiters;
 };
 
@@ -61,10 +60,6 @@ static void pay(void *context)
     if (debt->has_waiters) {
         wait_queue_wake_all(&waiters);
     }
-    debt->is_denied = code == SKV_DENIED;
-    if (debt->is_denied) {
-        fiber_sleep_ms(DENIED_RETRY_MS); /* each refusal is a record in the audit log */
-    }
     hash_table_remove(&debts, (uintptr_t)debt->store, debt);
     store_unref(debt->store);
     free(debt);
@@ -92,7 +87,7 @@ void script_rate_admit(struct tx *tx)
     uint64_t deadline_ms = 0;
     for (;;) {
         struct debt *debt = hash_table_find(&debts, (uintptr_t)store, has_store, store);
-        if (debt == NULL || debt->is_denied ||
+        if (debt == NULL ||
             (store_combine_limit(store) > 1 &&
              client_throttled_count(store_client(store)) == debt->throttled_count)) {
             return;

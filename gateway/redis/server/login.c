@@ -17,7 +17,6 @@
 #include "gateway/redis/storage/cluster_time.h"
 #include "gateway/redis/storage/key_counts.h"
 #include "gateway/redis/storage/sweeper.h"
-#include "proto/node_level.h"
 #include "proto/user_name.h"
 
 #include <ctype.h>
@@ -32,7 +31,7 @@ enum {
     RECHECK_INTERVAL_MS_MAX = 60 * 1000,
     RECHECKS_PER_TICK = 8,
     CLOCK_INTERVAL_MS = 5000,
-    UPGRADE_POLL_MS = 250,
+    CLOCK_RETRY_MS = 250,
     AUTHORIZATION_CHECK_INTERVAL_MS = 60 * 1000,
 };
 
@@ -177,17 +176,10 @@ static void start_rechecks(void)
     }
 }
 
-/* Takes a reference to the store. The gateway must learn of a finalized upgrade before another one
- * has enabled keyspace notifications, which takes a second. */
+/* Takes a reference to the store. */
 static void synchronize_time(void *store)
 {
-    uint64_t end_ms = loop_monotonic_ms() + CLOCK_INTERVAL_MS + UPGRADE_POLL_MS;
     cluster_time_synchronize(store_client(store));
-    while (cluster_time_is_synchronized() && cluster_feature_level() < NODE_LEVEL_V0_4 &&
-           loop_monotonic_ms() < end_ms) {
-        fiber_sleep_ms(UPGRADE_POLL_MS);
-        cluster_time_synchronize(store_client(store));
-    }
     store_unref(store);
 }
 
@@ -207,7 +199,7 @@ static void start_synchronizing_time(void)
     }
     if (store != NULL) {
         due_ms = loop_monotonic_ms() +
-                 (cluster_time_is_synchronized() ? CLOCK_INTERVAL_MS : UPGRADE_POLL_MS);
+                 (cluster_time_is_synchronized() ? CLOCK_INTERVAL_MS : CLOCK_RETRY_MS);
         fiber_start(synchronize_time, store_ref(store));
     }
 }

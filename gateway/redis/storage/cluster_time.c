@@ -1,6 +1,6 @@
 /* See cluster_time.h. The gateway reads the clocks every five seconds. Without a majority, it
- * counts on from its last reading. Before the first reading, as with controllers of 0.3, it hides
- * overdue keys by its own clock, but deletes none. */
+ * counts on from its last reading. Before the first reading, it hides overdue keys by its own
+ * clock, but deletes none. */
 #include "gateway/redis/storage/cluster_time.h"
 
 #include "base/clock.h"
@@ -15,8 +15,6 @@ enum { TIMEOUT_MS = 1000, TOLERATED_MS = 1000, WARNING_INTERVAL_MS = 10 * 60 * 1
 enum { STARTUP_PATIENCE_MS = 10 * 1000, RETRY_MS = 200, RETRY_TIMEOUT_MS = 4000 };
 
 static bool synchronized;
-static bool is_unreached;
-static uint32_t feature_level;
 static int64_t offset_ns; /* from the monotonic clock, so a step of the wall clock has no effect */
 
 static int64_t monotonic_ns(void)
@@ -44,21 +42,10 @@ bool cluster_time_is_synchronized(void)
     return synchronized;
 }
 
-bool cluster_is_unreached(void)
-{
-    return is_unreached;
-}
-
-uint32_t cluster_feature_level(void)
-{
-    return feature_level;
-}
-
 struct reading {
     struct skv_client *client;
     uint32_t timeout_ms;
     int code;
-    uint32_t level;
     struct clock_offset bounds;
     int64_t own_ns; /* the offset of this machine's wall clock */
 };
@@ -67,13 +54,13 @@ struct reading {
 static void read_clocks(void *context)
 {
     struct reading *reading = context;
+    uint32_t level = 0;
     reading->code =
-        client_read_clock(reading->client, reading->timeout_ms, &reading->bounds, &reading->level);
+        client_read_clock(reading->client, reading->timeout_ms, &reading->bounds, &level);
     reading->own_ns = wall_ns() - monotonic_ns();
 }
 
-/* Without a first reading, the gateway would treat the cluster as version 0.3: it would refuse newer
- * commands, and report no keyspace events. */
+/* Without a first reading, the gateway refuses the commands that call tx_require_cluster_time. */
 static struct reading take_reading(struct skv_client *client)
 {
     static uint64_t patient_until_ms;
@@ -103,13 +90,11 @@ static int64_t clamp(int64_t value_ns, struct clock_offset bounds)
 void cluster_time_synchronize(struct skv_client *client)
 {
     struct reading reading = take_reading(client);
-    is_unreached = !synchronized && reading.code == SKV_UNAVAILABLE;
     if (reading.code != SKV_OK) {
         return;
     }
     offset_ns = clamp(synchronized ? offset_ns : reading.own_ns, reading.bounds);
     synchronized = true;
-    feature_level = reading.level > feature_level ? reading.level : feature_level;
     static uint64_t logged_ms;
     long long ahead_ms = (reading.own_ns - offset_ns) / (int64_t)NS_PER_MS;
     if (llabs(ahead_ms) > TOLERATED_MS &&

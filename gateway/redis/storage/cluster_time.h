@@ -12,10 +12,6 @@ int64_t cluster_time_us(void);
 int64_t cluster_time_ms(void);
 
 bool cluster_time_is_synchronized(void);
-/* Whether the controllers' version is unknown because the last attempt did not reach them. */
-bool cluster_is_unreached(void);
-/* The controllers' enum node_level, which they report with their time. 0 until then. */
-uint32_t cluster_feature_level(void);
 /* Suspends for up to a second, or 15 at startup. Call it before the first command, and then every
  * few seconds. */
 void cluster_time_synchronize(struct skv_client *client);

@@ -13,11 +13,9 @@
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/common/runtime/loop.h"
 #include "gateway/common/runtime/wait_queue.h"
-#include "gateway/redis/storage/cluster_time.h"
 #include "gateway/redis/storage/import_mark.h"
 #include "gateway/redis/storage/layout.h"
 #include "proto/keys/redis_event_keys.h"
-#include "proto/node_level.h"
 
 enum {
     RENEWAL_MS = 200, /* before the lease expires */
@@ -164,8 +162,7 @@ static const struct setting_read *find_or_start_read(struct store *store, uint32
 
 bool event_setting_is_valid(struct store *store, uint32_t db, uint64_t since_ms)
 {
-    if (since_ms + RENEWAL_MS < settings[db].expires_ms ||
-        cluster_feature_level() < NODE_LEVEL_V0_4) {
+    if (since_ms + RENEWAL_MS < settings[db].expires_ms) {
         return true;
     }
     (void)find_or_start_read(store, db);

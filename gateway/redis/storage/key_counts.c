@@ -1,7 +1,6 @@
 /* In MULTI or a script, the request excludes the changed keys, and the gateway counts those
  * itself. DBSIZE lists the keys in linear time in these cases:
- * - A server is older than 0.4, or the database has an intent (INFO then marks it as
- *   approximate).
+ * - The database has an intent (INFO then marks it as approximate).
  * - A leader has no index for the database, or its clock is so far behind that the gateway's
  *   time is past a horizon.
  * - The transaction has changed over 256 KiB of key names, or over 1,024 keys of one compact
@@ -189,7 +188,7 @@ void key_counts_poll(struct store *store, enum count_need need, struct key_count
 bool key_counts_keep_warm(struct store *store)
 {
     if (!cluster_time_is_synchronized()) {
-        return false; /* the cluster is unreachable, or older than 0.4 */
+        return false; /* the cluster is unreachable */
     }
     const struct count_polls *polls = polls_of(store);
     uint64_t now_ms = loop_monotonic_ms();

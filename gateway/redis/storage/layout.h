@@ -28,9 +28,9 @@ enum {
 enum row_kind {
     ROW_HEAD = 'h',
     ROW_PAGE = 'p',
-    /* Only gateways of version 0.3 write these two. */
-    ROW_LEASE = 'l',    /* protects a commit's pages that were written ahead of their head */
-    ROW_DECISION = 'd', /* the state of a commit with intents */
+    /* Gateways of version 0.3 may have left these two. */
+    ROW_LEASE = 'l',    /* has no effect, and expires */
+    ROW_DECISION = 'd', /* legacy/intents.h */
 };
 
 struct row_name {
@@ -55,15 +55,10 @@ void layout_key_of_head(struct buf *out, struct bytes head);
 /* False: it is neither a head nor an auxiliary row. */
 bool layout_parse(struct bytes row_key, struct row_name *out);
 
-/* Version 0.3 temporarily replaces heads with intents. They have a longer TTL than any other
- * row, so that a scan of keys alone can recognize them. Only tx_get can say if such a key exists. */
+/* Only intents (legacy/intents.h) have a longer TTL. */
 #define LAYOUT_TTL_MS_MAX (90LL * 365 * 24 * 3600 * 1000)
-static inline bool layout_is_intent(uint64_t ttl_ms)
-{
-    return ttl_ms > LAYOUT_TTL_MS_MAX;
-}
-/* The sweeper reads such heads. They include a hash that has field TTLs but never expires as a
- * whole, whose row gets LAYOUT_TTL_MS_MAX. */
+/* The sweeper reads such heads: intents, and hashes that have field TTLs but never expire as a
+ * whole, whose rows get LAYOUT_TTL_MS_MAX. */
 static inline bool layout_is_marked(uint64_t ttl_ms)
 {
     return ttl_ms > LAYOUT_TTL_MS_MAX / 2;

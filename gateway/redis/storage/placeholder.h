@@ -11,8 +11,8 @@
 enum { PLACEHOLDER_TTL_MS = 10 * 60 * 1000 }; /* a WATCH replaces it after half of that */
 
 /* Writes placeholders at once for the absent keys that the run has read; object_version then returns
- * their versions. A key gets none if its user may not write it, if there is no space, or before
- * cluster version 0.4. An overdue head that remains serves as one. May restart the run. */
+ * their versions. A key gets none if its user may not write it, or if there is no space.
+ * An overdue head that remains serves as one. May restart the run. */
 void tx_add_placeholders(struct tx *tx);
 /* After tx_is_stored has returned false: whether an overdue head other than a placeholder remains. */
 bool tx_has_overdue_head(struct tx *tx, uint32_t db, struct bytes key);

@@ -32,7 +32,7 @@ size_t row_watch_cost(size_t key_size);
 struct row_listener *row_watch_add(struct store *store, struct bytes row_key, bool is_prefix,
                                    row_event_fn on_event, void *context);
 /* The same for some of the changes under a prefix. For events, the user need only read a part of
- * it. Servers of version 0.3 ignore the filter. */
+ * it. */
 struct row_listener *row_watch_add_filtered(struct store *store, struct bytes prefix,
                                             enum watch_filter filter, row_event_fn on_event,
                                             void *context);

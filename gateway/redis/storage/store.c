@@ -419,10 +419,7 @@ struct skv_result store_run_once(struct store *store, struct skv_command command
 struct skv_result store_run_removal(struct store *store, struct skv_command command,
                                     struct request_id id, enum lock_wait wait)
 {
-    struct skv_result result =
-        run_request(store, &command, id, false, manner_of(wait) | CLIENT_OVERDRAFT);
-    bool needs_upgrade = result.outcome == SKV_NOT_DONE && result.code == SKV_UNSUPPORTED;
-    return needs_upgrade ? store_run_once(store, command, id, wait) : result;
+    return run_request(store, &command, id, false, manner_of(wait) | CLIENT_OVERDRAFT);
 }
 
 struct skv_result store_settle(struct store *store, struct skv_command command,
@@ -461,7 +458,7 @@ void store_error_text(const struct store *store, int code, char text[STORE_ERROR
     client_reason(store->client, code == STORE_QUOTA_FULL ? SKV_DENIED : code, why, sizeof(why));
     if (code == SKV_UNSUPPORTED) {
         (void)snprintf(why, sizeof(why),
-                       "it is too large for the cluster's version; upgrade all servers, and run "
+                       "the cluster's version is below 0.4; upgrade all servers, or run "
                        "'shardctl upgrade finish'");
     }
     const char *start = "ERR the command was not executed:";

@@ -1,14 +1,9 @@
 /* Deletes pages that no head refers to, in the background.
  *
  * A commit writes its pages atomically with the head, so a page that is unreachable from the head stays
- * so. There are two exceptions.
- *
- * A gateway of version 0.3 may write pages first, under a lease on which its commit depends. So the
- * sweeper lists the pages, then reads their leases, then reads the head, and deletes the unreachable
- * pages that had no lease.
- *
- * A restore writes rows in any order. So every deletion of a page first checks the head, and depends on
- * its version. A page can then only vanish before its head is restored, and the restore writes it again. */
+ * so. But a restore writes rows in any order. So every deletion of a page first checks the head, and
+ * depends on its version. A page can then only vanish before its head is restored, and the restore
+ * writes it again. */
 #ifndef REDIS_STORAGE_SWEEPER_H
 #define REDIS_STORAGE_SWEEPER_H
 

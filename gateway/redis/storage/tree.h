@@ -47,7 +47,7 @@ struct tree_entry {
 
 /* `root` is a result of tree_save and must outlive the tree. If it is empty, so is the tree. */
 struct tree *tree_open(const struct tree_pager *pager, void *context, struct bytes root);
-/* Lets changes use a format that version 0.3 cannot read, and in which a removal frees space later. */
+/* Lets changes use a format in which a removal frees space later. */
 void tree_allow_edits(struct tree *tree);
 /* Stores the changed pages, and returns the root: empty for an empty tree. Call it once, last. */
 struct bytes tree_save(struct tree *tree);

@@ -77,9 +77,9 @@ _Noreturn void tx_abort(struct tx *tx, const char *format, ...)
     __attribute__((format(printf, 2, 3)));
 /* The same for a failed cluster operation. SKV_UNKNOWN closes the client's connection. */
 _Noreturn void tx_fail(struct tx *tx, enum skv_outcome outcome, int code);
-/* Aborts unless the upgrade to 0.4 is finalized. Call it before storing what a gateway of 0.3 would
- * misread. `feature` is a plural noun. */
-void tx_require_upgrade(struct tx *tx, const char *feature);
+/* Aborts unless the controllers have reported their time. Call it before the gateway's own clock could
+ * destroy or omit data. */
+void tx_require_cluster_time(struct tx *tx);
 /* Discards all changes, and runs the body again. */
 _Noreturn void tx_retry(struct tx *tx);
 /* The same, after a write of the body's own has found that this object's version is outdated. Repeated

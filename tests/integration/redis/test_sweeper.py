@@ -34,7 +34,7 @@ def delete_row(key):
 
 
 def put_intent(head, decision):
-    """It creates the string "new" (gateway/redis/storage/transaction/head.h)."""
+    """It creates the string "new" (gateway/redis/storage/legacy/intents.h)."""
     put_row(head, b"\x0f%c%s" % (len(decision), decision.encode()) + bytes(9) + b"\5\1\3new" + bytes(8), "--ttl=876000h")
 
 
@@ -109,8 +109,8 @@ class Sweeper(unittest.TestCase):
         victim.kill()
         # What a gateway of 0.3.0 leaves if it is killed in the middle of large commits.
         lease, decision = auxiliary_row("kill:0:live", "l", 1), auxiliary_row("kill:0:committed", "d", 3)
-        protected = {lease, auxiliary_row("kill:0:live", "p", 1, 1), "kill:0:corrupt", auxiliary_row("kill:0:corrupt", "p", 1, 1)}
-        for row in protected | {auxiliary_row("kill:0:live", "p", 2, 1)}:
+        protected = {lease, "kill:0:corrupt", auxiliary_row("kill:0:corrupt", "p", 1, 1)}
+        for row in protected | {auxiliary_row("kill:0:live", "p", 1, 1), auxiliary_row("kill:0:live", "p", 2, 1)}:
             put_row(row, b"" if row == lease else b"\xff")
         put_row(decision, b"committed")
         put_intent("kill:0:committed", decision)

@@ -125,12 +125,13 @@ class Transactions(unittest.TestCase):
         def sized(data):
             return bytes([len(data)]) + data
 
-        for key, decision, expected in (("committed", ["committed"], b"new"), ("expires", ["pending", "--ttl=500ms"], b"old")):
+        for key, decision, expected in (("committed", "committed", b"new"), ("undecided", "pending", b"old")):
             intent = b"\x0f" + sized(key.encode()) + b"".join(sized(b"\x01" + sized(v)) + bytes(8) for v in (b"old", b"new"))
-            self.cluster.ctl("put", key, *decision).check_returncode()
+            self.cluster.ctl("put", key, decision).check_returncode()
             self.cluster.ctl_as_gateway("put", "--hex", f"redis:0:{key}".encode().hex(), intent.hex()).check_returncode()
             self.assertEqual(self.first("GET", key), expected)
-            self.assertNotIn("pending", self.cluster.ctl("get", key).stdout)
+            self.cluster.ctl("delete", key).check_returncode()
+            self.assertEqual(self.second("GET", key), expected)
 
     def test_gateway_killed_in_a_large_commit_leaves_all_or_nothing(self):
         keys = names("killed", 20000)

@@ -310,8 +310,7 @@ static void purge(struct tx *tx, struct object *hash, uint64_t count_max)
     if (count_max == 0) {
         return;
     }
-    tx_require_upgrade(
-        tx, "TTLs of hash fields"); /* the gateway's own clock must not destroy a field */
+    tx_require_cluster_time(tx); /* the gateway's own clock must not destroy a field */
     size_t mark = tx_scratch_mark(tx);
     struct bytes *keys = tx_scratch(tx, count_max, sizeof(*keys));
     size_t count = 0;

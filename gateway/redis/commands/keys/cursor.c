@@ -32,8 +32,7 @@ struct cursor {
     uint64_t id;
     uint64_t user;
     uint32_t db;
-    bool has_owner; /* in the key of its row */
-    bool is_used;   /* a scan has continued from it */
+    bool is_used; /* a scan has continued from it */
     uint64_t created_ms;
     struct store *store; /* a reference, while the row is being written */
     bool has_row;
@@ -51,7 +50,7 @@ static size_t format_row_key(char key[ROW_KEY_BYTES], const struct cursor *curso
     char owner[sizeof("user::") + 16];
     (void)snprintf(owner, sizeof(owner), "user:%016" PRIx64 ":", cursor->user);
     return (size_t)snprintf(key, ROW_KEY_BYTES, "%scursor:%" PRIu32 ":%s%" PRIu64, layout_prefix(),
-                            cursor->db, cursor->has_owner ? owner : "", cursor->id);
+                            cursor->db, cursor->user != 0 ? owner : "", cursor->id);
 }
 
 static struct cursor *find_cursor(uint64_t id)
@@ -115,26 +114,10 @@ static int put_row(const struct cursor *cursor)
     return store_run(cursor->store, &put, 1, &result);
 }
 
-/* The cluster logs each denial, so a user's rows keep their owner once they have needed one. */
-static bool needs_owner(const struct cursor *cursor)
-{
-    const struct cursor *earlier = cursor;
-    do {
-        earlier = TAILQ_NEXT(earlier, link);
-    } while (earlier != NULL && (earlier->user != cursor->user || earlier->store != NULL));
-    return earlier != NULL && earlier->has_owner;
-}
-
 static void write_row(void *context)
 {
     struct cursor *cursor = context;
-    cursor->has_owner = needs_owner(cursor);
-    int code = put_row(cursor);
-    if (code == SKV_DENIED && !cursor->has_owner && cursor->user != 0) {
-        cursor->has_owner = true;
-        code = put_row(cursor);
-    }
-    cursor->has_row = code == SKV_OK;
+    cursor->has_row = put_row(cursor) == SKV_OK;
     store_unref(cursor->store);
     cursor->store = NULL;
     keep_locally(cursor);
@@ -235,8 +218,7 @@ bool key_cursor_load(const struct call *call, uint64_t cursor, struct key_listin
         own->is_used = true;
         return set_position(&listing->position, own->position);
     }
-    struct cursor owned = name;
-    owned.has_owner = true;
-    return (name.user != 0 && load_row(call->tx, owned, listing)) ||
-           load_row(call->tx, name, listing);
+    struct cursor unowned = {.id = cursor, .db = listing->db};
+    return load_row(call->tx, name, listing) ||
+           (name.user != 0 && load_row(call->tx, unowned, listing));
 }

@@ -3,7 +3,7 @@
  *
  *   PREFIX "cursor:" DB ":" [ "user:" session.user ":" ] CURSOR    the key at which the scan continues
  *
- * A row has an owner if its user may not write those without one, which version 0.3 reads.
+ * The row of a logged-in user has an owner. Gateways of 0.4.0 omit it if they may, so a lookup tries both.
  *
  * The gateway also keeps a limited number of positions in memory, preferably those without a row. So
  * SCAN ignores a refused write, and does not wait for one that needs disk space. */

@@ -6,6 +6,7 @@
 #include "gateway/redis/commands/pattern.h"
 #include "gateway/redis/storage/accounting.h"
 #include "gateway/redis/storage/layout.h"
+#include "gateway/redis/storage/legacy/intents.h"
 #include "gateway/redis/storage/placeholder.h"
 
 #include <stdlib.h>
@@ -82,7 +83,7 @@ static bool take_row(struct page_scan *page, const struct skv_row *row, struct b
         listing->keys[listing->count++] = (struct listed_key){
             .key = bytes_of(memcpy(page->memory, key->data, key->size), key->size),
             .has_ttl = row->ttl_ms != 0,
-            .must_read = listing->with_types || layout_is_intent(row->ttl_ms) ||
+            .must_read = listing->with_types || intent_has_ttl(row->ttl_ms) ||
                          (row->ttl_ms != 0 &&
                           (!listing->with_overdue || row->ttl_ms <= PLACEHOLDER_TTL_MS))};
         page->memory += key->size;

@@ -188,7 +188,6 @@ bool stream_group_create(struct stream_group *group)
     if (tree_get(index_of(group), named_key(stream, DIRECTORY, group->name), NULL)) {
         return false;
     }
-    tx_require_upgrade(stream->tx, "consumer groups");
     if (stream->object->type == OBJECT_NONE) {
         object_reset(stream->object, OBJECT_STREAM);
     }

@@ -4,9 +4,7 @@
  *   object->data  the last generated ID, the largest deleted ID, u64 entries ever added
  *                 and with groups: u64 epoch, u64 revision, u64 last number
  *   object_tree   maps an ID to its entry: sized field, sized value, repeated
- *   object_index  the consumer groups (group.h)
- *
- * Version 0.3 refuses the longer data. Its sweeper, COPY and RENAME handle the index of any type. */
+ *   object_index  the consumer groups (group.h) */
 #ifndef REDIS_COMMANDS_STREAMS_STREAM_H
 #define REDIS_COMMANDS_STREAMS_STREAM_H
 

@@ -97,9 +97,6 @@ static void await_recovery(const struct writer_lane *lane)
     if (remote_is_error(lane->reply, IMPORT_FENCED)) {
         remote_exit(error);
     }
-    if (remote_is_error(lane->reply, "ERR unknown command")) {
-        remote_exit("--follow and --from-rdb need a gateway of version 0.4 or later");
-    }
     lane->writer->import->is_hopeless |=
         !is_outage(lane->reply) && !remote_is_error(lane->reply, "OOM");
     await_retry(lane, error);

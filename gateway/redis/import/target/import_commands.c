@@ -8,7 +8,6 @@
 #include "gateway/redis/import/groups.h"
 #include "gateway/redis/import/target/lane.h"
 #include "gateway/redis/import/target/release.h"
-#include "gateway/redis/storage/cluster_time.h"
 #include "gateway/redis/storage/hold.h"
 #include "gateway/redis/storage/import_mark.h"
 #include "gateway/redis/storage/layout.h"
@@ -24,17 +23,9 @@ struct batch_walk {
     size_t offset; /* of the current command */
 };
 
-static void require_upgrade(struct tx *tx)
-{
-    if (!cluster_time_is_synchronized()) {
-        tx_abort(tx, "TRYAGAIN the gateway has not reached controllers of version 0.4 yet");
-    }
-    tx_require_upgrade(tx, "imports of snapshots");
-}
-
 static void require_importer(struct tx *tx)
 {
-    require_upgrade(tx);
+    tx_require_cluster_time(tx);
     int code = store_check_permission(tx_store(tx), bytes_of_string(layout_prefix()), true);
     if (code == SKV_DENIED) {
         tx_abort(
@@ -161,7 +152,7 @@ static void run_apply(struct call *call)
         !call_choice(call, 6, "replay", "normal", &replays)) {
         return;
     }
-    require_upgrade(call->tx);
+    tx_require_cluster_time(call->tx);
     if (replays) {
         tx_replay(call->tx);
     }

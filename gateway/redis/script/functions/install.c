@@ -99,7 +99,6 @@ bool install_libraries(struct call *call, const struct scopes *scopes, struct li
                        enum install_policy policy)
 {
     struct tx *tx = call->tx;
-    tx_require_upgrade(tx, "functions");
     struct object *target = scopes_target(call, scopes);
     struct installation *installation = tx_alloc(tx, sizeof(*installation));
     *installation = (struct installation){.call = call, .scopes = scopes, .target = target};

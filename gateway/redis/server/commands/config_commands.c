@@ -29,7 +29,7 @@ struct parameter {
     /* For a value that another module keeps. `check` returns why a value is invalid, or NULL;
      * without it, the value must be a number from `min` to `max`. */
     struct bytes (*get)(struct call *call);
-    const char *(*check)(struct call *call, struct bytes value);
+    const char *(*check)(struct bytes value);
     void (*set)(struct call *call, struct bytes value);
 };
 
@@ -242,7 +242,7 @@ static bool check_assignment(struct call *call, size_t index)
         }
     }
     if (parameter->check != NULL) {
-        const char *problem = parameter->check(call, call->argv[index + 1]);
+        const char *problem = parameter->check(call->argv[index + 1]);
         if (problem != NULL) {
             reply_error(call->reply, SET_FAILED "%s", ARGUMENT_TEXT(name), problem);
         }

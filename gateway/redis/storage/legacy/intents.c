@@ -1,24 +1,21 @@
-/* Resolves the intents that a gateway of version 0.3 writes in its own two-phase commit.
- *
- * That gateway creates a decision row that says "pending" and expires, and replaces each head with an
- * intent, which holds the old and the new value. It commits by changing the decision to "committed",
- * replaces the intents with their new values, and deletes the decision.
- *
- * A reader of an intent waits while the decision is pending. It then writes the new value, or the old
- * one if there is no decision. That write is conditional on the intent and on the decision.
+/* See intents.h. A reader of an intent writes the new value if the decision says "committed", and
+ * otherwise the old one. That write is conditional on the intent and on the decision.
  *
  * `restore` resolves intents itself, but `load` and older versions of shardctl copy them, before or after
  * their decision. So no decision is ever deleted here.
  *
  * Resolving an intent needs permission on the commit's lowest key. */
-#include "gateway/redis/storage/transaction/internal.h"
+#include "gateway/redis/storage/legacy/intents.h"
 
+#include "base/codec.h"
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/common/runtime/loop.h"
+#include "gateway/redis/storage/transaction/internal.h"
+#include "proto/redis/late_head.h"
 
-#define PENDING bytes_of_string("pending")
+#define DECISION_COMMITTED bytes_of_string("committed")
 
-/* These keep a write within an ordinary transaction, which needs no upgrade. */
+/* These keep a write within an ordinary transaction. */
 enum { WINDOW_INTENTS = TXN_SHARDS_MAX - 1, WINDOW_BYTES = 4 * 1024 * 1024 };
 
 struct decision {
@@ -26,6 +23,21 @@ struct decision {
     uint64_t version; /* 0: there is none */
     bool committed;
 };
+
+bool intent_decode(struct bytes value, struct intent *out)
+{
+    if (value.size == 0 || value.data[0] != REDIS_TAG_INTENT) {
+        return false;
+    }
+    struct reader reader = reader_of(bytes_of(value.data + 1, value.size - 1));
+    out->decision_key = get_sized(&reader, SKV_KEY_BYTES_MAX);
+    out->before.object = get_sized(&reader, value.size);
+    out->before.ttl_ms = (int64_t)get_u64(&reader);
+    out->after.object = get_sized(&reader, value.size);
+    out->after.ttl_ms = (int64_t)get_u64(&reader);
+    return !reader.failed && out->decision_key.size > 0 && out->before.ttl_ms >= 0 &&
+           out->after.ttl_ms >= 0;
+}
 
 static struct intent intent_of(const struct tx_entry *entry)
 {
@@ -45,13 +57,13 @@ static struct decision await_decision(struct tx_entry *entry)
         int code = store_run(tx->store, &get, 1, &result);
         tx__adopt(tx, &result, 1);
         struct bytes value = bytes_of(result.value, result.value_size);
-        if (code == SKV_OK && !bytes_equal(value, PENDING)) {
+        if (code == SKV_OK) {
             return (struct decision){key, result.version, bytes_equal(value, DECISION_COMMITTED)};
         }
-        if (code != SKV_OK && code != SKV_DENIED) {
+        if (code != SKV_DENIED) {
             tx_fail(tx, SKV_NOT_DONE, code);
         }
-        if (code == SKV_DENIED && tx__is_stale(entry)) {
+        if (tx__is_stale(entry)) {
             tx_retry(tx);
         }
     }
@@ -129,7 +141,7 @@ static void resolve_window(struct tx *tx, const struct tx_list *window, bool *ma
     }
 }
 
-void tx__resolve_intents(struct tx *tx, const struct tx_list *entries)
+void intents_resolve(struct tx *tx, const struct tx_list *entries)
 {
     for (bool may_write = true;;) {
         struct tx_list intents = {0};
@@ -150,4 +162,17 @@ void tx__resolve_intents(struct tx *tx, const struct tx_list *entries)
             resolve_window(tx, &window, &may_write);
         }
     }
+}
+
+struct bytes intent_resolve_frozen(struct tx *tx, struct bytes value)
+{
+    struct intent intent;
+    if (!intent_decode(value, &intent)) {
+        return value;
+    }
+    struct skv_command get = tx__command(SKV_GET, intent.decision_key);
+    const struct skv_result *decision = tx__read_frozen(tx, &get, 1);
+    return bytes_equal(bytes_of(decision->value, decision->value_size), DECISION_COMMITTED)
+               ? intent.after.object
+               : intent.before.object;
 }

@@ -41,7 +41,7 @@ void candidates_add(struct candidates *key, struct page_id id)
     }
 }
 
-void candidates_drop_kept(struct candidates *key)
+static void drop_kept(struct candidates *key)
 {
     size_t count = 0;
     for (size_t i = 0; i < key->pages.count; i++) {
@@ -74,7 +74,7 @@ static void keep_reachable(struct tx *tx, void *context)
         tree_visit_pages(object_tree(object), keep_page, key);
         tree_visit_pages(object_index(object), keep_page, key);
     }
-    candidates_drop_kept(key);
+    drop_kept(key);
     key->version = object_version(object);
     key->expire_at_ms = head_deadline_ms(
         &(struct head){.expire_at_ms = object->expire_at_ms, .fields = object->fields});

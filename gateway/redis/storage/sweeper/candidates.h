@@ -29,12 +29,11 @@ void candidates_reset(struct candidates *key, const struct row_name *name);
 void candidates_deinit(struct candidates *key);
 /* Add pages in the order of their rows. It ignores any other, including a duplicate. */
 void candidates_add(struct candidates *key, struct page_id id);
-void candidates_drop_kept(struct candidates *key);
 
 /* These suspend, log a failure, and return a skv_code. The first also resolves an intent. */
 int candidates_drop_reachable(struct candidates *key, struct store *store);
-/* Deletes the unreachable pages, whose leases must be gone. After a failure, the rest remain in
- * `pages`. Adds to `deleted_count`. */
+/* Deletes the unreachable pages. After a failure, the rest remain in `pages`. Adds to
+ * `deleted_count`. */
 int candidates_delete(struct candidates *key, struct store *store, uint64_t *deleted_count);
 
 #endif

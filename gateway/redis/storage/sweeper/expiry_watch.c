@@ -20,7 +20,6 @@
 #include "gateway/redis/storage/row_watch.h"
 #include "gateway/redis/storage/sweeper/internal.h"
 #include "gateway/redis/storage/sweeper/late_heads.h"
-#include "proto/node_level.h"
 
 enum {
     TICK_MS = 250,
@@ -242,8 +241,7 @@ static void tick(struct expiry_watch *watch)
         scan_if_needed(watch);
     } else if (watch->listener != NULL) {
         watch->late_ticks++;
-    } else if (cluster_feature_level() >= NODE_LEVEL_V0_4 &&
-               cluster_time_ms() >= watch->restart_ms) {
+    } else if (cluster_time_is_synchronized() && cluster_time_ms() >= watch->restart_ms) {
         watch->listener =
             row_watch_add_filtered(watch->heads.store, bytes_of_string(layout_prefix()),
                                    WATCH_FILTER_REDIS_EVENTS, on_row_event, watch);

@@ -16,7 +16,6 @@ struct sweep {
     /* Results; zero them first. */
     int code; /* of the latest failure */
     uint64_t garbage_count;
-    bool has_leased_pages;
     bool has_live_pages;
     int64_t expire_at_ms; /* of the last key that had pages */
 };

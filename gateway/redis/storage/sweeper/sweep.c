@@ -1,5 +1,4 @@
-/* Scans a prefix, resolves its intents, and finds its unreachable pages. sweeper.h explains why the
- * order of the reads makes this safe. */
+/* Scans a prefix, resolves its intents, and finds its unreachable pages. */
 #include "gateway/redis/storage/sweeper/internal.h"
 
 #include "base/codec.h"
@@ -13,8 +12,7 @@ enum {
     CHUNK_ROWS = 1024,
     SCAN_BUFFER_BYTES = 4 * 1024 * 1024,
     CANDIDATES_MAX = 256 * 1024, /* a key with more pages is checked in parts */
-    LEASE_WINDOW = 256,
-    PAUSE_FACTOR = 4, /* a throttled sweep pauses this many times as long as it works */
+    PAUSE_FACTOR = 4,            /* a throttled sweep pauses this many times as long as it works */
     PAUSE_MS_MAX = 1000,
     WARNING_INTERVAL_MS = 10000,
 };
@@ -69,65 +67,11 @@ static bool drop_reachable_pages(struct sweep *sweep, struct candidates *key)
     return read;
 }
 
-/* Keeps those of the pages whose commit has a lease. 0 < count <= LEASE_WINDOW. */
-static bool read_lease_window(struct sweep *sweep, struct candidates *key, struct candidate *pages,
-                              size_t count)
-{
-    struct buf rows = {0};
-    size_t lease_of_page[LEASE_WINDOW];
-    size_t lease_count = 0;
-    for (size_t i = 0; i < count; i++) {
-        if (i == 0 || pages[i].id.commit != pages[i - 1].id.commit) {
-            layout_auxiliary(&rows, buf_view(&key->head), ROW_LEASE,
-                             (struct page_id){.commit = pages[i].id.commit});
-            lease_count++;
-        }
-        lease_of_page[i] = lease_count - 1;
-    }
-    struct skv_command gets[LEASE_WINDOW] = {0};
-    struct skv_result results[LEASE_WINDOW];
-    for (size_t i = 0; i < lease_count; i++) {
-        size_t size = rows.size / lease_count; /* a key's auxiliary rows have equal sizes */
-        gets[i] =
-            (struct skv_command){.op = SKV_GET, .key = rows.data + i * size, .key_size = size};
-    }
-    int code = store_run(sweep->store, gets, lease_count, results);
-    for (size_t i = 0; i < count; i++) {
-        pages[i].keep = results[lease_of_page[i]].code != SKV_NOT_FOUND;
-        sweep->has_leased_pages |= results[lease_of_page[i]].code == SKV_OK;
-    }
-    for (size_t i = 0; i < lease_count; i++) {
-        skv_result_free(&results[i]);
-    }
-    buf_deinit(&rows);
-    return succeeded(sweep, code);
-}
-
-static bool read_leases(struct sweep *sweep, struct candidates *key)
-{
-    for (size_t at = 0; at < key->pages.count; at += LEASE_WINDOW) {
-        size_t count = key->pages.count - at < LEASE_WINDOW ? key->pages.count - at : LEASE_WINDOW;
-        if (!read_lease_window(sweep, key, key->pages.items + at, count)) {
-            return false;
-        }
-    }
-    return true;
-}
-
-/* This read of the head proves nothing, but saves reading the leases of the many pages in use. The
- * read that matters comes with the deletion. */
-static bool find_garbage(struct sweep *sweep, struct candidates *key)
-{
-    if (key->pages.count == 0 || !drop_reachable_pages(sweep, key) || !read_leases(sweep, key)) {
-        return false;
-    }
-    candidates_drop_kept(key);
-    return true;
-}
-
+/* This read of the head only keeps the pages in use out of the queue. The read that matters comes with
+ * the deletion. */
 static void check_pages(struct sweep *sweep, struct candidates *key)
 {
-    size_t count = find_garbage(sweep, key) ? key->pages.count : 0;
+    size_t count = key->pages.count > 0 && drop_reachable_pages(sweep, key) ? key->pages.count : 0;
     struct buf row = {0};
     for (size_t i = 0; i < count; i++) {
         buf_clear(&row);

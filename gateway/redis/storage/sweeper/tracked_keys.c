@@ -155,8 +155,7 @@ static void sweep_key(struct tracked_key *key)
     buf_deinit(&prefix);
     store_unref(sweep.store);
 
-    bool retry =
-        sweep.has_leased_pages || store_is_outage(sweep.code) || sweep.code == SKV_SLOW_DOWN;
+    bool retry = store_is_outage(sweep.code) || sweep.code == SKV_SLOW_DOWN;
     if (retry && key->sweep_at_ms == NEVER) {
         key->sweep_at_ms = loop_monotonic_ms() + RETRY_MS;
     }

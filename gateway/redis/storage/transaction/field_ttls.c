@@ -58,8 +58,8 @@ void tx__encode_fields(struct tx_entry *entry)
     bool had_ttls = head->fields.first_ms != 0;
     bool has_ttls = head->type == OBJECT_HASH && entry->object.fields.first_ms != 0;
     head->fields = has_ttls ? entry->object.fields : (struct field_ttls){0};
-    if (has_ttls) { /* this also keeps the gateway's own clock out of the cutoff */
-        tx_require_upgrade(entry->tx, "TTLs of hash fields");
+    if (has_ttls) { /* the gateway's own clock must stay out of the cutoff */
+        tx_require_cluster_time(entry->tx);
     } else if (!had_ttls) {
         return;
     }

@@ -1,6 +1,7 @@
 #include "gateway/redis/storage/frozen.h"
 
 #include "base/assert.h"
+#include "gateway/redis/storage/legacy/intents.h"
 #include "gateway/redis/storage/transaction/internal.h"
 
 struct frozen_run {
@@ -38,13 +39,8 @@ void tx__fetch_frozen(struct tx *tx, const struct tx_list *entries)
 {
     for (size_t i = 0; i < entries->count; i++) {
         struct tx_entry *entry = entries->items[i];
-        struct bytes value = read_row(tx, entry->row_key);
-        struct intent intent;
+        struct bytes value = intent_resolve_frozen(tx, read_row(tx, entry->row_key));
         struct head head;
-        if (intent_decode(value, &intent)) {
-            bool is_committed = bytes_equal(read_row(tx, intent.decision_key), DECISION_COMMITTED);
-            value = is_committed ? intent.after.object : intent.before.object;
-        }
         int64_t deadline_ms = head_decode(value, &head) ? head_deadline_ms(&head) : 0;
         entry->stored = deadline_ms != 0 && deadline_ms <= tx->now_ms ? BYTES_EMPTY : value;
         entry->loaded = true;

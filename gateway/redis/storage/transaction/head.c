@@ -4,7 +4,6 @@
 #include "proto/redis/late_head.h"
 
 enum {
-    TAG_INTENT = REDIS_TAG_INTENT,
     TAG_EXPIRES = REDIS_TAG_EXPIRES,
     TAG_HELD = 0x08,
     TAG_ROOTS = 0x20,
@@ -88,19 +87,4 @@ uint64_t head_element_count(struct bytes value)
     bool has_elements =
         head_decode(value, &head) && (head.type == OBJECT_LIST || head.type == OBJECT_ZSET);
     return has_elements ? tree_root_count(head.roots[0]) : 0;
-}
-
-bool intent_decode(struct bytes value, struct intent *out)
-{
-    if (value.size == 0 || value.data[0] != TAG_INTENT) {
-        return false;
-    }
-    struct reader reader = reader_of(bytes_of(value.data + 1, value.size - 1));
-    out->decision_key = get_sized(&reader, SKV_KEY_BYTES_MAX);
-    out->before.object = get_sized(&reader, value.size);
-    out->before.ttl_ms = (int64_t)get_u64(&reader);
-    out->after.object = get_sized(&reader, value.size);
-    out->after.ttl_ms = (int64_t)get_u64(&reader);
-    return !reader.failed && out->decision_key.size > 0 && out->before.ttl_ms >= 0 &&
-           out->after.ttl_ms >= 0;
 }

@@ -12,7 +12,6 @@
 #include "client/batching.h"
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/common/runtime/loop.h"
-#include "gateway/redis/storage/cluster_time.h"
 #include "gateway/redis/storage/event_setting.h"
 #include "gateway/redis/storage/transaction/internal.h"
 #include "proto/keys/redis_guard_keys.h"
@@ -93,7 +92,7 @@ void tx_check_import_guard(struct tx *tx, struct bytes head)
 {
     for (uint32_t db = 0; tx->guarded_databases >> db != 0; db++) {
         if ((tx->guarded_databases >> db & 1) != 0 &&
-            (cluster_is_unreached() || event_setting_of(db)->is_read_only ||
+            (event_setting_of(db)->is_read_only ||
              !event_setting_is_valid(tx->store, db, tx->started_ms))) {
             read_guard(tx, head);
             return;

@@ -40,7 +40,7 @@ struct tx_entry {
     struct read_span span; /* zero: from the cache */
     uint64_t read_ms;      /* of a cached head: when the cluster last authorized a read of it */
     bool is_guess;         /* if it is present, `version` matches no row */
-    bool is_intent;        /* the row is an intent, and `stored` is its outcome, with: */
+    bool is_intent;        /* legacy/intents.h; `stored` is then its outcome, with: */
     int64_t intent_ttl_ms; /* 0: none */
 
     uint64_t placeholder_until_ms; /* 0: the row is no placeholder */
@@ -271,11 +271,6 @@ static inline struct txn_step tx__version_step(const struct tx_entry *entry)
 /* ---- doubt.c ---- */
 /* Runs the commit's command, and sets tx->result->doubt if its outcome is unknown. */
 struct skv_result tx__write_tracked(struct tx *tx, struct skv_command command);
-
-/* ---- intents.c ---- */
-#define DECISION_COMMITTED bytes_of_string("committed")
-/* Replaces the intents among freshly fetched entries with their outcomes. */
-void tx__resolve_intents(struct tx *tx, const struct tx_list *entries);
 
 /* ---- contention.c ---- */
 /* Before a commit: retries later if another transaction has the next turn on a changed key. */

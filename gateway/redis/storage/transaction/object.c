@@ -7,7 +7,6 @@
 #include "gateway/redis/storage/edits.h"
 #include "gateway/redis/storage/hold.h"
 #include "gateway/redis/storage/tx_events.h"
-#include "proto/node_level.h"
 
 enum {
     UNINDEXED_ENTRIES_MAX = 32,
@@ -225,14 +224,13 @@ struct bytes object_committed_head(const struct object *object)
 /* An edit frees no space. It can also need a flush, which a user at a limit might never complete. */
 static bool allows_edits(struct tx *tx)
 {
-    return cluster_feature_level() >= NODE_LEVEL_V0_4 && tx_shortage(tx) == NULL &&
-           !store_was_limited(tx->store);
+    return tx_shortage(tx) == NULL && !store_was_limited(tx->store);
 }
 
-void tx_require_upgrade(struct tx *tx, const char *feature)
+void tx_require_cluster_time(struct tx *tx)
 {
-    if (cluster_feature_level() < NODE_LEVEL_V0_4) {
-        tx_abort(tx, "ERR %s need cluster version 0.4; run 'shardctl upgrade finish'", feature);
+    if (!cluster_time_is_synchronized()) {
+        tx_abort(tx, "TRYAGAIN the gateway has not read the controllers' clocks yet");
     }
 }
 

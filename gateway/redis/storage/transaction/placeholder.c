@@ -2,9 +2,7 @@
 
 #include "base/codec.h"
 #include "gateway/common/runtime/fiber.h"
-#include "gateway/redis/storage/cluster_time.h"
 #include "gateway/redis/storage/transaction/internal.h"
-#include "proto/node_level.h"
 #include "proto/redis/placeholder.h"
 
 enum { WINDOW = 256 };
@@ -64,7 +62,7 @@ static void put_placeholders(struct tx *tx, struct tx_entry **entries, size_t co
 
 void tx_add_placeholders(struct tx *tx)
 {
-    for (size_t at = 0; at < tx->reads.count && cluster_feature_level() >= NODE_LEVEL_V0_4;) {
+    for (size_t at = 0; at < tx->reads.count;) {
         struct tx_entry *entries[WINDOW];
         size_t count = 0;
         for (; at < tx->reads.count && count < WINDOW; at++) {

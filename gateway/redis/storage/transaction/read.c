@@ -8,6 +8,7 @@
 #include "base/min_max.h"
 #include "client/embedded.h"
 #include "gateway/common/runtime/fiber.h"
+#include "gateway/redis/storage/legacy/intents.h"
 
 enum {
     READ_WINDOW = 2048,
@@ -109,7 +110,7 @@ static void try_snapshot(struct tx *tx, struct snapshot_call *call, uint64_t div
     tx__adopt(tx, call->results, call->count);
 }
 
-/* NULL: it is too large for the cluster or its version, and not `required`. */
+/* NULL: it is too large for the cluster, and not `required`. */
 static struct skv_result *read_snapshot(struct tx *tx, const struct tx_list *entries, bool required)
 {
     struct snapshot_call call = {.client = store_client(tx->store),
@@ -127,7 +128,7 @@ static struct skv_result *read_snapshot(struct tx *tx, const struct tx_list *ent
     if (call.code == SKV_TOO_LARGE && call.value_bytes_max < TX_MEMORY_BYTES_MAX) {
         try_snapshot(tx, &call, 3);
     }
-    if (!required && (call.code == SKV_UNSUPPORTED || call.code == SKV_TOO_LARGE)) {
+    if (!required && call.code == SKV_TOO_LARGE) {
         tx->retries->lacks_snapshots = true;
         return NULL;
     }
@@ -174,7 +175,7 @@ void tx__load(struct tx *tx, struct tx_list entries)
 {
     while (entries.count > 0) {
         tx__fetch(tx, &entries);
-        tx__resolve_intents(tx, &entries);
+        intents_resolve(tx, &entries);
         entries = tx__delete_overdue(tx, &entries);
     }
 }

@@ -9,8 +9,7 @@
  *   edit   4 * size + kind, and in that size: u8 slot for each branch down to the leaf, slot in the leaf,
  *          [key size, key] for an insertion, [value] unless it is a removal
  *
- * The entry counts in a base page exclude the edits of its chain and of its ancestors. Version 0.3 takes
- * a delta's first byte for an invalid height, so it neither reads nor sweeps below one.
+ * The entry counts in a base page exclude the edits of its chain and of its ancestors.
  *
  * Above SMALL_DELTA_BYTES, the head's delta becomes a page. It absorbs earlier deltas of a
  * similar size, which keeps the chain short. A transaction replays the edits of each branch that
@@ -23,7 +22,7 @@
  * - it adds, merges or drops a leaf, because edits cannot change a branch's slots;
  * - in the last 10 minutes, the user was throttled or a commit lacked space or memory, because a
  *   removal must then free space, and a flush might exceed the limit;
- * - the collection fits into its head, or the cluster version is below 0.4. */
+ * - the collection fits into its head. */
 #include "gateway/redis/storage/tree/internal.h"
 
 #include "base/assert.h"

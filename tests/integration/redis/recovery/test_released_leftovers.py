@@ -37,12 +37,8 @@ class Leftovers(unittest.TestCase):
             self.assertEqual(client("DBSIZE"), 750 + 1500 + 1)
             self.assertEqual(client("MGET", *ABORTED, *COMMITTED), [b"old"] * 750 + [None] * 750 + [b"new"] * 1500)
             self.assertEqual(self.ctl("ttl", f"redis:0:{COMMITTED[-1]}").strip(), "never")
-        staged = count_auxiliary(self.auxiliary_rows("p"))["redis:0:staged"]
+        self.assertGreater(count_auxiliary(self.auxiliary_rows("p"))["redis:0:staged"], 0)
         with MeteredGateway(self.cluster, AGGRESSIVE) as gateway, gateway.client() as client:
-            gateway.await_passes(1)
-            self.assertEqual(count_auxiliary(self.auxiliary_rows("p")), {"redis:0:committed:list": 10, "redis:0:staged": staged})
-            for lease in self.auxiliary_rows("l"):
-                self.ctl("delete", "--hex", lease.encode().hex())  # instead of waiting ten minutes
             await_value(lambda: count_auxiliary(self.auxiliary_rows("p")), {"redis:0:committed:list": 10})
             self.assertEqual(client("LRANGE", "committed:list", 0, -1), ELEMENTS)
 
