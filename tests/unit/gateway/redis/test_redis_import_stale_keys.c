@@ -1,6 +1,7 @@
 #include "support/base_test.h"
 
 #include "gateway/redis/import/stale_keys.h"
+#include "gateway/redis/server/command_table.h"
 
 static struct stale_keys stale;
 static struct import_batch batch;
@@ -64,6 +65,7 @@ static void test_filter_keeps_a_copy_only_if_it_has_every_dropped_write(void **s
 
 int main(void)
 {
+    commands_register(redis_command_groups);
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_teardown(test_add_drops_the_later_uses_and_spreads_only_to_written_keys,
                                   reset),
