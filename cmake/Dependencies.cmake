@@ -1,7 +1,7 @@
 # Third-party libraries, from Debian's packages (deploy/install-packages.sh installs them) or from CMAKE_PREFIX_PATH.
 include(${CMAKE_CURRENT_LIST_DIR}/Versions.cmake)
 find_package(Threads REQUIRED)
-find_package(nanopb CONFIG REQUIRED)    # libnanopb-dev, nanopb
+find_package(nanopb CONFIG REQUIRED)    # libnanopb-dev
 find_package(PkgConfig REQUIRED)
 # libgrpc-dev. Not by its CMake package, which demands the C++ code generator, nor by pkg-config, which takes half a
 # minute to list everything that a static link would need: the shared C core is these two libraries.
@@ -19,7 +19,6 @@ endif()
 pkg_check_modules(XXHASH REQUIRED IMPORTED_TARGET libxxhash)  # libxxhash-dev
 find_library(UNISTRING_LIBRARY unistring REQUIRED)            # libunistring-dev
 find_program(PROTOC protoc REQUIRED)                          # protobuf-compiler
-find_program(PROTOC_GEN_NANOPB protoc-gen-nanopb REQUIRED)
 # Debian's, for which python3-protobuf is installed, whatever else is first on PATH.
 find_program(PYTHON3 python3 PATHS /usr/bin NO_DEFAULT_PATH REQUIRED)
 if(SHARDKV_PROGRAMS)

@@ -21,14 +21,15 @@
 #   image     the same without lintian, and Clang 22, for deploy/Dockerfile
 set -euo pipefail
 
-build=(binutils libc6-dev ninja-build pkg-config libgrpc-dev librocksdb-dev nanopb libnanopb-dev
+build=(binutils libc6-dev ninja-build pkg-config libgrpc-dev librocksdb-dev libnanopb-dev
     protobuf-compiler python3 python3-protobuf libjansson-dev libmicrohttpd-dev libxxhash-dev libzxcvbn-dev
     libcurl4-openssl-dev libssl-dev zlib1g-dev libbz2-dev liblzma-dev libzstd-dev liblz4-dev libunistring-dev patchelf
     libarchive-dev libexpat1-dev libseccomp-dev
     libevent-dev liblua5.1-0-dev lua-cjson-dev lua-bitop-dev libhiredis-dev liblzf-dev libnghttp2-dev libhttp-parser-dev)
 unit=(libcmocka-dev openssl)
 docs=(mkdocs mkdocs-material)
-test=("${unit[@]}" "${docs[@]}" lz4 zstd clang-22 libclang-rt-22-dev python3-grpcio iproute2 nftables git zsh
+# The upgrade tests build the last release, which needs the generator in the package nanopb.
+test=("${unit[@]}" "${docs[@]}" nanopb lz4 zstd clang-22 libclang-rt-22-dev python3-grpcio iproute2 nftables git zsh
     python3-pip python3-gunicorn python3-gevent python3-eventlet
     mypy chromium fonts-dejavu-core redis-server redis-tools tcl dpkg-dev python3-redis etcd-server etcd-client)
 apps=(python3-etcd3 python3-pytest python3-hypothesis python3-mock

@@ -90,7 +90,7 @@ static void handle_enroll(void *context, struct rpc_call *call, struct bytes req
     (void)owner;
     struct agent *agent = context;
     struct msg_json_request message;
-    int error = msg_json_request_decode(request, &message);
+    int error = msg_json_request_decode_up_to(request, JSON_REQUEST_BYTES_MAX, &message);
     if (error != 0) {
         refuse(call, error, NULL);
         return;
@@ -230,7 +230,8 @@ int agent__add_join_methods(struct agent *agent, struct rpc_server *server)
 static bool proves_own_token(const struct agent *agent, struct bytes request)
 {
     struct msg_json_request message;
-    return agent->settings.has_token && msg_json_request_decode(request, &message) == 0 &&
+    return agent->settings.has_token &&
+           msg_json_request_decode_up_to(request, JSON_REQUEST_BYTES_MAX, &message) == 0 &&
            join_mac_matches(&agent->settings.token_key, BYTES_EMPTY, message.json, message.mac);
 }
 

@@ -1,29 +1,27 @@
-# The messages' tables are generated from the .proto files at build time. They are this room's secret: the generated
-# headers are in a private include directory.
+# The structs and codecs of the messages are generated from the .proto files: docs/development/messages.md.
 set(proto_generated ${CMAKE_CURRENT_BINARY_DIR}/generated)
-set(proto_tables)
-file(MAKE_DIRECTORY ${proto_generated}/proto)
-# A .proto file by its path here, without the ending. Beside it may lie .options for nanopb.
-function(proto_table name)
-    set(out ${proto_generated}/proto/${name})
-    file(GLOB options ${CMAKE_CURRENT_SOURCE_DIR}/${name}.options)
-    # The plugin is named by its path: whatever else is first on PATH, it starts the interpreter it was packaged for.
+set(proto_codecs)
+file(MAKE_DIRECTORY ${proto_generated}/proto/generated)
+file(GLOB generator CONFIGURE_DEPENDS generate/*.py)
+# proto_codec(FILE PREFIX): proto/generated/<name of FILE>.h and .c, whose C names begin with PREFIX.
+function(proto_codec file prefix)
+    cmake_path(GET file STEM name)
+    set(out ${proto_generated}/proto/generated/${name})
     add_custom_command(
-        OUTPUT ${out}.pb.c ${out}.pb.h
-        COMMAND ${PROTOC} --plugin=protoc-gen-nanopb=${PROTOC_GEN_NANOPB}
-                -I ${CMAKE_CURRENT_SOURCE_DIR}
-                "--nanopb_opt=-q --error-on-unmatched -I ${CMAKE_CURRENT_SOURCE_DIR}"
-                --nanopb_out=${proto_generated}/proto ${CMAKE_CURRENT_SOURCE_DIR}/${name}.proto
-        DEPENDS ${name}.proto ${options}
-        COMMENT "nanopb ${name}.proto"
+        OUTPUT ${out}.c ${out}.h
+        COMMAND ${PROTOC} --include_source_info --descriptor_set_out=${out}.bin ${file}
+        COMMAND ${PYTHON3} -B generate/generate.py ${out}.bin ${prefix} ${out}
+        DEPENDS ${file} ${generator}
+        WORKING_DIRECTORY ${CMAKE_CURRENT_SOURCE_DIR}
+        COMMENT "messages of ${file}"
         VERBATIM)
-    set(proto_tables ${proto_tables} ${out}.pb.c ${out}.pb.h PARENT_SCOPE)
+    set(proto_codecs ${proto_codecs} ${out}.c ${out}.h PARENT_SCOPE)
 endfunction()
-proto_table(shardkv)
-proto_table(shardkv_api)
-proto_table(peer)
-proto_table(grpc/health/v1/health)
-proto_table(grpc/reflection/v1/reflection)
+proto_codec(shardkv.proto msg_)
+proto_codec(shardkv_api.proto msg_api_)
+proto_codec(peer.proto msg_peer_)
+proto_codec(grpc/health/v1/health.proto msg_health_)
+proto_codec(grpc/reflection/v1/reflection.proto msg_reflection_)
 
 # What reflection tells of them: the files as protoc sees them, and which symbol is in which.
 set(described shardkv.proto shardkv_api.proto peer.proto grpc/health/v1/health.proto grpc/reflection/v1/reflection.proto
@@ -37,11 +35,9 @@ add_custom_command(
     WORKING_DIRECTORY ${CMAKE_CURRENT_SOURCE_DIR}
     COMMENT "descriptors"
     VERBATIM)
-# Not our code, not our warnings.
-set_source_files_properties(${proto_tables} PROPERTIES COMPILE_OPTIONS -w)
 
-skv_room(NAME proto GENERATED ${proto_tables} ${descriptors}
+skv_room(NAME proto GENERATED ${proto_codecs} ${descriptors}
     USES base
     LIBRARIES nanopb::protobuf-nanopb-static PkgConfig::XXHASH)
 skv__room_target(proto target)
-target_include_directories(${target} SYSTEM PRIVATE ${proto_generated} ${proto_generated}/proto)
+target_include_directories(${target} SYSTEM PUBLIC ${proto_generated})

@@ -55,6 +55,7 @@ void config_set_map(struct config *config, const struct shard_map *map)
 
 void config_copy_group(struct config_group *to, const struct config_group *from)
 {
+    static_assert(sizeof(*to) == offsetof(struct config_group, replicas) + sizeof(to->replicas));
     memcpy(to, from,
            offsetof(struct config_group, replicas) +
                from->replica_count * sizeof(from->replicas[0]));

@@ -1,78 +1,19 @@
-/* A numbered config: which group owns which shard. Immutable once made, shared by reference count. */
+/* A numbered config: which group owns which shard. Immutable once made, shared by reference count.
+ * Its groups, replicas and jobs are the messages Group, Replica and Job of shardkv.proto. */
 #ifndef PROTO_CONFIG_H
 #define PROTO_CONFIG_H
 
 #include "base/bytes.h"
 #include "base/error.h"
+#include "proto/generated/shardkv.h"
 #include "proto/limits.h"
 #include "proto/ranges/shard_map.h"
-
-/* A shard's life in one group, from replicated state alone.
- *
- *   ABSENT --config gives it, nobody had it--> SERVING
- *   ABSENT --config gives it, or has a job that copies it here--> PULLING --Install--> SERVING
- *   PULLING for a job --config ends the job--> DROPPING
- *   SERVING --config takes it--> SERVING, leaving --HandOver--> FROZEN --Drop--> DROPPING --last row deleted--> ABSENT
- *   FROZEN --config gives it back, it had no owner meanwhile--> SERVING
- *
- * One that nobody else takes comes back: docs/internals/migration.md has all ways. */
-enum shard_state {
-    SHARD_ABSENT = 0,
-    SHARD_SERVING = 1,
-    SHARD_PULLING = 2,
-    SHARD_FROZEN = 3,
-    SHARD_DROPPING = 4,
-};
-const char *shard_state_name(enum shard_state state); /* "serving" */
-
-struct config_replica {
-    uint64_t id;
-    char address[ADDRESS_BYTES_MAX];
-};
-struct config_group {
-    uint64_t id; /* nonzero */
-    bool departed;
-    /* Index of the entry in the group's own log that made `replicas` its voters; 0: these are the
-     * replicas that the group was joined with. */
-    uint64_t members_index;
-    /* Drawn when the group was founded: another number is another group, whatever its id. 0: not
-     * known (yet). */
-    uint64_t foundation;
-    bool leaving;   /* owns shards until others have copied them, and is given no more */
-    uint32_t level; /* enum node_level that all its replicas read; 0: not known */
-    /* That all jobs together copy of its shards to others, and to it; 0: no limit. */
-    uint64_t copy_from_bytes_per_s;
-    uint64_t copy_to_bytes_per_s;
-    uint32_t replica_count;
-    struct config_replica replicas[GROUP_REPLICAS_MAX];
-};
 
 /* The lowest config_group.level at which a group copies shards before a config assigns them. No group
  * runs at this level, but `shardctl join` stores it for a group that does not answer, as 0.2.0 does. */
 enum { CONFIG_GROUP_LEVEL_JOBS = 5 };
 
-/* A shard that is copied to `to`, while its owner goes on serving it. When the copy is nearly whole, a
- * config gives the shard over; whoever changes its owner ends the job. */
-enum config_job_why {
-    CONFIG_JOB_JOIN = 1,
-    CONFIG_JOB_LEAVE,
-    CONFIG_JOB_MOVE,
-    CONFIG_JOB_BALANCE,
-    /* Only for range shards, because older clients refuse other reasons for a hash shard. */
-    CONFIG_JOB_SPLIT_SIZE,
-    CONFIG_JOB_SPLIT_LOAD,
-    CONFIG_JOB_SPLIT_AHEAD,
-    CONFIG_JOB_MERGE,
-};
 const char *config_job_why_name(enum config_job_why why); /* "join" */
-struct config_job {
-    uint64_t number; /* from 1; never used again */
-    uint32_t shard;
-    uint64_t to;
-    uint64_t since; /* the config in which it began: with the shard, the name that groups use */
-    enum config_job_why why;
-    bool paused;
-};
 
 struct config {
     uint64_t number; /* 0: the empty config before the first join */

@@ -3,7 +3,7 @@
 #define SHARDCTRLER_CHANGE_H
 
 #include "base/error.h"
-#include "proto/ranges/messages_ranges.h"
+#include "proto/messages/messages.h"
 #include "shardctrler/config_machine.h"
 #include "shardctrler/history.h"
 

@@ -7,7 +7,7 @@
 
 #include "client/controller/controller_client.h"
 #include "client/embedded.h"
-#include "proto/messages/messages_clock.h"
+#include "proto/messages/messages.h"
 #include "proto/methods.h"
 
 #include <stdlib.h>

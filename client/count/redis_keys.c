@@ -6,8 +6,8 @@
 #include "base/threads/thread.h"
 #include "client/batching.h"
 #include "client/client_internal.h"
+#include "proto/messages/messages.h"
 #include "proto/methods.h"
-#include "proto/redis/messages_count.h"
 
 #define CALL_NS      (3 * NS_PER_S)
 #define BUILD_NS_MAX (300 * NS_PER_S)
@@ -90,8 +90,7 @@ static void add_response(struct group_part *part, const struct msg_count_respons
     struct counting *counting = part->counting;
     part->started_ms = response->started_ms;
     counting->is_building |= response->is_building;
-    counting->sum->known &= response->counts.known;
-    counting->sum->readable |= response->counts.readable;
+    counting->sum->readable |= response->readable;
     for (uint32_t shard = 0; shard < counting->map->shard_count; shard++) {
         if (msg_scan_has_shard(response->shards, shard) &&
             msg_scan_has_shard(shards_of(part), shard)) {
@@ -99,16 +98,19 @@ static void add_response(struct group_part *part, const struct msg_count_respons
             counting->missing_count--;
         }
     }
-    for (uint32_t db = 0; db < REDIS_DATABASES; db++) {
-        const struct key_count *count = &response->counts.databases[db];
-        struct key_count *sum = &counting->sum->databases[db];
+    uint32_t known = 0;
+    for (uint32_t i = 0; i < response->count_count; i++) {
+        const struct msg_key_count *count = &response->counts[i];
+        struct key_count *sum = &counting->sum->databases[count->database];
+        known |= 1U << count->database;
         sum->keys += count->keys;
         sum->expiring += count->expiring;
         sum->overdue += count->overdue;
         sum->ttl_sum_ms += count->ttl_sum_ms;
         sum->position += count->position;
-        sum->is_approximate |= count->is_approximate;
+        sum->is_approximate |= count->approximate;
     }
+    counting->sum->known &= known;
 }
 
 /* controller_done_fn */

@@ -4,7 +4,7 @@
 #define CLIENT_SNAPSHOT_PROTOCOL_H
 
 #include "client/client_internal.h"
-#include "proto/messages/messages_snapshot.h"
+#include "proto/messages/messages.h"
 
 #include <semaphore.h>
 

@@ -5,7 +5,7 @@
 #include "base/rpc/rpc.h"
 #include "client/controller/controller_client.h"
 #include "cluster/control/join_token.h"
-#include "proto/messages/messages_json.h"
+#include "proto/messages/messages.h"
 
 #include <jansson.h>
 

@@ -6,7 +6,7 @@
 #define CLUSTER_POLICY_RANGE_PLAN_H
 
 #include "base/containers/array.h"
-#include "proto/ranges/messages_ranges.h"
+#include "proto/messages/messages.h"
 #include "proto/ranges/range_stats.h"
 
 enum {

@@ -4,7 +4,7 @@
 #define CLUSTER_POLICY_TOKEN_ROTATION_H
 
 #include "base/codec.h"
-#include "proto/access.h"
+#include "proto/generated/shardkv.h"
 
 struct roles_user;
 

@@ -1,5 +1,4 @@
-/* The messages of Kv.CheckEtcdAccess; proto/shardkv.proto describes the fields. The conventions are
- * those of messages.h. Any thread; no state. */
+/* What the packed fields of Kv.CheckEtcdAccess hold; proto/shardkv.proto describes their layout. */
 #ifndef PROTO_ETCD_MESSAGES_ACCESS_H
 #define PROTO_ETCD_MESSAGES_ACCESS_H
 
@@ -18,23 +17,5 @@ enum etcd_verdict {
 
 /* The first byte of a client that presents a token. The token and a NUL follow. */
 enum { ETCD_CLIENT_HAS_TOKEN = 2 };
-
-struct msg_etcd_access_request {
-    struct msg_request_header header;
-    struct bytes default_keyspace;
-    struct bytes clients;
-};
-void msg_etcd_access_request_encode(const struct msg_etcd_access_request *message, struct buf *out);
-int msg_etcd_access_request_decode(struct bytes bytes,
-                                   struct msg_etcd_access_request *out) MUST_USE;
-
-struct msg_etcd_access_response {
-    struct msg_response_header header;
-    struct bytes verdicts;
-};
-void msg_etcd_access_response_encode(const struct msg_etcd_access_response *message,
-                                     struct buf *out);
-int msg_etcd_access_response_decode(struct bytes bytes,
-                                    struct msg_etcd_access_response *out) MUST_USE;
 
 #endif

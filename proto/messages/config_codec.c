@@ -3,115 +3,48 @@
  * Thread: any; no state. Invariant: what config_decode gives has tables as long as its counts say,
  * groups by ascending id, and names no group that is not listed, so that nobody above checks it
  * again. */
-#include "proto/messages/messages_parts.h"
+#include "proto/config.h"
 
 #include "base/assert.h"
-#include <stdlib.h>
 #include <string.h>
-
-static bool config_put_group(pb_ostream_t *stream, const pb_field_t *field, const void *context,
-                             uint32_t index)
-{
-    const struct config *config = context;
-    return msg__put_group(stream, field, &config->groups[index]);
-}
-
-static_assert(CONFIG_JOB_JOIN == (int)shardkv_v1_Job_Why_JOIN &&
-                  CONFIG_JOB_MERGE == (int)shardkv_v1_Job_Why_MERGE,
-              "the numbers are those of the .proto");
-
-static bool config_put_job(pb_ostream_t *stream, const pb_field_t *field, const void *context,
-                           uint32_t index)
-{
-    const struct config_job *job = (const struct config_job *)context + index;
-    shardkv_v1_Job pb = shardkv_v1_Job_init_zero;
-    pb.number = job->number;
-    pb.shard = job->shard;
-    pb.to = job->to;
-    pb.since = job->since;
-    pb.why = (shardkv_v1_Job_Why)job->why;
-    pb.paused = job->paused;
-    return wire_put_message(stream, field, shardkv_v1_Job_fields, &pb);
-}
 
 void config_encode(const struct config *config, struct buf *out)
 {
-    ASSERT_CMP(config->shard_count, <=, SHARD_COUNT_MAX);
-    ASSERT_CMP(config->group_count, <=, GROUPS_MAX);
-    shardkv_v1_Config pb = shardkv_v1_Config_init_zero;
-    struct wire_numbers_out owners;
-    struct wire_numbers_out sources;
-    struct wire_parts groups;
-    struct wire_parts jobs;
-    struct wire_numbers_out range_owners;
-    struct wire_numbers_out range_sources;
-    struct wire_parts range_jobs;
-    pb.number = config->number;
-    pb.foundation = config->foundation;
     uint32_t hash_count = config->map->hash_count;
-    uint32_t range_count = config->shard_count - hash_count;
     uint32_t hash_jobs = 0;
     while (hash_jobs < config->job_count && config->jobs[hash_jobs].shard < hash_count) {
         hash_jobs++;
-    }
-    pb.shard_count = hash_count;
-    wire_put_numbers(&pb.owners, &owners, hash_count, config->owners);
-    wire_put_numbers(&pb.sources, &sources, hash_count, config->sources);
-    wire_put_numbers(&pb.range_owners, &range_owners, range_count, config->owners + hash_count);
-    wire_put_numbers(&pb.range_sources, &range_sources, range_count, config->sources + hash_count);
-    wire_put_parts(&pb.groups, &groups, config->group_count, config_put_group, config);
-    wire_put_parts(&pb.jobs, &jobs, hash_jobs, config_put_job, config->jobs);
-    if (hash_jobs < config->job_count) {
-        wire_put_parts(&pb.range_jobs, &range_jobs, config->job_count - hash_jobs, config_put_job,
-                       config->jobs + hash_jobs);
     }
     struct buf map = {0};
     if (config->map->version != SHARD_MAP_FIRST_VERSION) {
         shard_map_encode(config->map, 0, &map);
     }
-    const struct bytes map_bytes = buf_view(&map);
-    wire_put_bytes(&pb.shard_map, &map_bytes);
-    pb.jobs_made = config->jobs_made;
-    pb.copy_bytes_per_s = config->copy_bytes_per_s;
-    wire_encode(shardkv_v1_Config_fields, &pb, out);
+    const struct msg_config message = {
+        .number = config->number,
+        .foundation = config->foundation,
+        .shard_count = hash_count,
+        .owner_count = hash_count,
+        .owners = config->owners,
+        .source_count = hash_count,
+        .sources = config->sources,
+        .group_count = config->group_count,
+        .groups = config->groups,
+        .job_count = hash_jobs,
+        .jobs = config->jobs,
+        .jobs_made = config->jobs_made,
+        .copy_bytes_per_s = config->copy_bytes_per_s,
+        .shard_map = buf_view(&map),
+        .range_owner_count = config->shard_count - hash_count,
+        .range_owners = config->owners + hash_count,
+        .range_source_count = config->shard_count - hash_count,
+        .range_sources = config->sources + hash_count,
+        .range_job_count = config->job_count - hash_jobs,
+        .range_jobs = hash_jobs < config->job_count ? config->jobs + hash_jobs : NULL};
+    msg_config_encode(&message, out);
     buf_deinit(&map);
 }
 
 /* ---- decoding ---- */
-
-struct groups_in {
-    uint32_t count;
-    uint32_t capacity;
-    void *items; /* struct config_group */
-};
-
-struct jobs_in {
-    uint32_t count;
-    uint32_t capacity;
-    void *items; /* struct config_job */
-};
-
-static int config_take_job(void *context, struct bytes element)
-{
-    struct jobs_in *in = context;
-    shardkv_v1_Job pb = shardkv_v1_Job_init_zero;
-    struct wire_decoder decoder = {.input = element};
-    int error = wire_decode(&decoder, shardkv_v1_Job_fields, &pb);
-    error = error != 0 ? error
-                       : wire_array_grow(&in->items, &in->capacity, in->count, SHARD_COUNT_MAX,
-                                         sizeof(struct config_job));
-    if (error != 0) {
-        return error;
-    }
-    struct config_job *jobs = in->items;
-    jobs[in->count++] = (struct config_job){.number = pb.number,
-                                            .shard = pb.shard,
-                                            .to = pb.to,
-                                            .since = pb.since,
-                                            .why = (enum config_job_why)pb.why,
-                                            .paused = pb.paused};
-    return 0;
-}
 
 /* What config.h says of jobs. */
 static bool jobs_are_right(const struct config *config)
@@ -148,26 +81,15 @@ static bool replicas_are_right(const struct config_group *group)
     return group->replica_count > 0;
 }
 
-static int config_take_group(void *context, struct bytes element)
+static bool groups_are_right(const struct config *config)
 {
-    struct groups_in *in = context;
-    int error = wire_array_grow(&in->items, &in->capacity, in->count, GROUPS_MAX,
-                                sizeof(struct config_group));
-    if (error != 0) {
-        return error;
+    for (uint32_t i = 0; i < config->group_count; i++) {
+        uint64_t id_before = i == 0 ? 0 : config->groups[i - 1].id;
+        if (config->groups[i].id <= id_before || !replicas_are_right(&config->groups[i])) {
+            return false;
+        }
     }
-    struct config_group *groups = in->items;
-    struct config_group *group = &groups[in->count];
-    error = msg__group_decode(element, group);
-    if (error != 0) {
-        return error;
-    }
-    uint64_t id_before = in->count == 0 ? 0 : groups[in->count - 1].id;
-    if (group->id <= id_before || !replicas_are_right(group)) {
-        return ERR_PROTOCOL;
-    }
-    in->count++;
-    return 0;
+    return true;
 }
 
 /* Each shard's owner and source is nobody or a listed group; who has left owns nothing. */
@@ -201,67 +123,56 @@ static bool take_map(struct config *config, struct bytes encoded)
     return valid;
 }
 
-/* The config of parts that were read; takes the groups and copies the tables. NULL when they do not
- * fit each other. */
-static struct config *config_of_parts(const shardkv_v1_Config *pb, struct bytes map,
-                                      const struct wire_numbers *owners,
-                                      const struct wire_numbers *sources, struct groups_in *groups,
-                                      const struct jobs_in *jobs)
+/* Copies the entries of the hash shards, and after them those of the range shards. */
+static void join_tables(void *out, const void *hash, size_t hash_bytes, const void *range,
+                        size_t range_bytes)
 {
-    if (pb->shard_count == 0 || pb->shard_count > SHARD_COUNT_MAX) {
-        return NULL;
+    memcpy(out, hash_bytes > 0 ? hash : "", hash_bytes);
+    memcpy((uint8_t *)out + hash_bytes, range_bytes > 0 ? range : "", range_bytes);
+}
+
+/* Takes the message's groups. False: its parts do not fit each other. */
+static bool fill_config(struct config *config, struct msg_config *message)
+{
+    if ((message->shard_map.size > 0 && !take_map(config, message->shard_map)) ||
+        message->owner_count + message->range_owner_count != config->shard_count ||
+        message->source_count + message->range_source_count != config->shard_count) {
+        return false;
     }
-    struct config *config = config_create(pb->number, pb->shard_count);
-    if ((map.size > 0 && !take_map(config, map)) || owners->count != config->shard_count ||
-        sources->count != config->shard_count) {
-        config_free(config);
-        return NULL;
+    config->foundation = message->foundation;
+    config->jobs_made = message->jobs_made;
+    config->copy_bytes_per_s = message->copy_bytes_per_s;
+    join_tables(config->owners, message->owners, message->owner_count * sizeof(uint64_t),
+                message->range_owners, message->range_owner_count * sizeof(uint64_t));
+    join_tables(config->sources, message->sources, message->source_count * sizeof(uint64_t),
+                message->range_sources, message->range_source_count * sizeof(uint64_t));
+    config->job_count = message->job_count + message->range_job_count;
+    if (config->job_count > 0) {
+        config->jobs = mem_calloc(config->job_count, sizeof(struct config_job));
+        join_tables(config->jobs, message->jobs, message->job_count * sizeof(struct config_job),
+                    message->range_jobs, message->range_job_count * sizeof(struct config_job));
     }
-    config->foundation = pb->foundation;
-    memcpy(config->owners, owners->items, owners->count * sizeof(*owners->items));
-    memcpy(config->sources, sources->items, sources->count * sizeof(*sources->items));
-    config->group_count = groups->count;
-    config->groups = groups->items;
-    groups->items = NULL;
-    config->jobs_made = pb->jobs_made;
-    config->copy_bytes_per_s = pb->copy_bytes_per_s;
-    config_set_jobs(config, jobs->items, jobs->count);
-    if (!tables_are_right(config) || !jobs_are_right(config)) {
-        config_free(config);
-        return NULL;
-    }
-    return config;
+    config->group_count = message->group_count;
+    config->groups = message->groups;
+    message->groups = NULL;
+    return groups_are_right(config) && tables_are_right(config) && jobs_are_right(config);
 }
 
 int config_decode(struct bytes bytes, struct config **out)
 {
-    shardkv_v1_Config pb = shardkv_v1_Config_init_zero;
-    struct wire_decoder decoder = {.input = bytes};
-    struct wire_numbers owners;
-    struct wire_numbers sources;
-    struct groups_in groups_in = {0};
-    struct wire_list groups;
-    struct jobs_in jobs_in = {0};
-    struct wire_list jobs;
+    struct msg_config message;
     *out = NULL;
-    wire_bind_numbers(&pb.owners, &owners, &decoder, SHARD_COUNT_MAX);
-    wire_bind_numbers(&pb.sources, &sources, &decoder, SHARD_COUNT_MAX);
-    wire_bind_list(&pb.groups, &groups, &decoder, config_take_group, &groups_in);
-    wire_bind_list(&pb.jobs, &jobs, &decoder, config_take_job, &jobs_in);
-    /* The range shards continue the same tables, because fields are encoded in ascending order. */
-    pb.range_owners = pb.owners;
-    pb.range_sources = pb.sources;
-    pb.range_jobs = pb.jobs;
-    struct wire_bytes map;
-    wire_bind_bytes(&pb.shard_map, &map, &decoder, MESSAGE_BYTES_MAX);
-    int error = wire_decode(&decoder, shardkv_v1_Config_fields, &pb);
-    if (error == 0) {
-        *out = config_of_parts(&pb, map.view, &owners, &sources, &groups_in, &jobs_in);
-        error = *out == NULL ? ERR_PROTOCOL : 0;
+    int error = msg_config_decode(bytes, &message);
+    if (error == 0 && (message.shard_count == 0 || message.shard_count > SHARD_COUNT_MAX)) {
+        error = ERR_PROTOCOL;
     }
-    free(owners.items);
-    free(sources.items);
-    free(groups_in.items);
-    free(jobs_in.items);
+    struct config *config = error == 0 ? config_create(message.number, message.shard_count) : NULL;
+    if (error == 0 && fill_config(config, &message)) {
+        *out = config;
+    } else if (error == 0) {
+        config_free(config);
+        error = ERR_PROTOCOL;
+    }
+    msg_config_deinit(&message);
     return error;
 }

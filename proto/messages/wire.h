@@ -1,123 +1,204 @@
-/* Private to this room: what lies between nanopb's callbacks and the structs of messages.h.
+/* The reader and the writer that the generated codecs use. Private to proto/.
  *
- * Every text, run of bytes and repeated part is a nanopb callback bound to one of the small structs
- * below, which lives on the stack of the decoder or encoder. On the way in a part is first of all a
- * view into the input.
- *
- * nanopb hands a field's callback a stream over its own stack when the field came with a scalar
- * wire type, so a view is accepted only when it lies inside the input. */
+ * A message is encoded in two passes: the first only counts, and the second writes into reserved
+ * space. nanopb converts fixed-width numbers and the longest varints. Its tables are not used,
+ * because they copy bytes or need a callback for each field, and would be most of a scan's cost.
+ * Any thread. */
 #ifndef PROTO_WIRE_H
 #define PROTO_WIRE_H
 
+#include "base/assert.h"
 #include "base/bytes.h"
 #include "base/error.h"
-#include "proto/limits.h"
-#include <pb_decode.h>
-#include <pb_encode.h>
 
-/* ---- in ---- */
+#include <stdlib.h>
+#include <string.h>
 
-/* One decoding; shared by its fields. */
-struct wire_decoder {
-    struct bytes input;
-    int error; /* the first a callback gave */
-};
+/* The generated files are so large that the compiler would stop inlining. */
+#define WIRE_INLINE [[gnu::always_inline]] static inline
 
-/* Decodes `input` into `message`, whose callbacks are bound already. ERR_PROTOCOL, or what a
- * callback gave. */
-int wire_decode(struct wire_decoder *decoder, const pb_msgdesc_t *fields, void *message) MUST_USE;
-/* The same without the fields in `done`, a part of the input that the caller has read himself. */
-int wire_decode_around(struct wire_decoder *decoder, const pb_msgdesc_t *fields, void *message,
-                       struct bytes done) MUST_USE;
-
-struct wire_bytes {
-    struct wire_decoder *decoder;
-    size_t bytes_max;
-    struct bytes view; /* out */
-};
-void wire_bind_bytes(pb_callback_t *field, struct wire_bytes *bytes, struct wire_decoder *decoder,
-                     size_t bytes_max);
+enum wire_type { WIRE_VARINT = 0, WIRE_FIXED64 = 1, WIRE_SIZED = 2, WIRE_FIXED32 = 5 };
+enum { WIRE_TYPE_BITS = 3, WIRE_VARINT_BITS = 7, WIRE_VARINT_MORE = 0x80 };
 
 enum wire_text_kind {
-    WIRE_TEXT,    /* UTF-8 */
+    WIRE_TEXT,    /* UTF-8 without NUL; the writer replaces what is not, for a reader to accept it */
+    WIRE_NAME,    /* the same, but written unchanged, because another name must not result */
     WIRE_ADDRESS, /* printable ASCII without spaces */
 };
-/* `out` gets the text and its NUL. ERR_TOO_LARGE, ERR_PROTOCOL. */
+
+/* ---- reading ---- */
+
+/* Iterates over the fields of a message. The first error stays, and ends the iteration. */
+struct wire_reader {
+    struct bytes rest;
+    int error;
+    /* The current field. A wire_get function fails if it has another type. */
+    uint32_t field;
+    enum wire_type type;
+    uint64_t number;
+    struct bytes bytes; /* WIRE_SIZED: a view into the input */
+};
+#define WIRE_READER(name, input) struct wire_reader *const name = &(struct wire_reader){.rest = (input)}
+
+/* 0 changes nothing. */
+WIRE_INLINE void wire_fail(struct wire_reader *r, int error)
+{
+    r->error = r->error != 0 ? r->error : error;
+}
+
+/* Takes a number from the start of `rest`. False: it is malformed or cut off. */
+bool wire__read_number(struct bytes *rest, enum wire_type type, uint64_t *out);
+WIRE_INLINE bool wire_read_number(struct bytes *rest, enum wire_type type, uint64_t *out)
+{
+    /* Varints below 2^63 are nearly all of a scan's numbers. nanopb makes a call for each byte. */
+    uint64_t number = 0;
+    for (size_t i = 0; type == WIRE_VARINT && i < rest->size && i < 9; i++) {
+        number |= (uint64_t)(rest->data[i] & (WIRE_VARINT_MORE - 1)) << i * WIRE_VARINT_BITS;
+        if (rest->data[i] < WIRE_VARINT_MORE) {
+            *out = number;
+            *rest = bytes_of(rest->data + i + 1, rest->size - i - 1);
+            return true;
+        }
+    }
+    struct bytes copy = *rest; /* so that the caller's reader can stay in registers */
+    uint64_t result = 0;
+    bool good = wire__read_number(&copy, type, &result);
+    *rest = copy;
+    *out = result;
+    return good;
+}
+
+WIRE_INLINE bool wire_next(struct wire_reader *r)
+{
+    if (r->error != 0 || r->rest.size == 0) {
+        return false;
+    }
+    uint64_t tag = 0;
+    bool good = wire_read_number(&r->rest, WIRE_VARINT, &tag) && tag <= UINT32_MAX;
+    r->field = (uint32_t)tag >> WIRE_TYPE_BITS;
+    r->type = (enum wire_type)(tag & ((1U << WIRE_TYPE_BITS) - 1));
+    bool is_sized = r->type == WIRE_SIZED;
+    good = good && r->field != 0 &&
+           wire_read_number(&r->rest, is_sized ? WIRE_VARINT : r->type, &r->number) &&
+           (!is_sized || r->number <= r->rest.size);
+    if (!good) {
+        r->error = ERR_PROTOCOL;
+    } else if (is_sized) {
+        r->bytes = bytes_of(r->rest.data, r->number);
+        r->rest = bytes_of(r->rest.data + r->number, r->rest.size - r->number);
+    }
+    return good;
+}
+
+/* These return zero after a failure. */
+WIRE_INLINE uint64_t wire_get_number(struct wire_reader *r, enum wire_type type, uint64_t max)
+{
+    wire_fail(r, r->type != type || r->number > max ? ERR_PROTOCOL : 0);
+    return r->error == 0 ? r->number : 0;
+}
+
+WIRE_INLINE struct bytes wire_get_bytes(struct wire_reader *r, size_t size_max)
+{
+    if (r->type != WIRE_SIZED || r->bytes.size > size_max) {
+        wire_fail(r, r->type != WIRE_SIZED ? ERR_PROTOCOL : ERR_TOO_LARGE);
+        return BYTES_EMPTY;
+    }
+    return r->bytes;
+}
+
+double wire_get_double(struct wire_reader *r);
+size_t wire_get_copy(struct wire_reader *r, uint8_t *out, size_t capacity); /* returns the size */
+void wire_get_text(struct wire_reader *r, enum wire_text_kind kind, char *out, size_t capacity);
+
+/* Makes each number of the current field, packed or not, the current value in turn. `rest` begins
+ * as {}. */
+bool wire_next_number(struct wire_reader *r, enum wire_type type, struct bytes *rest);
+
+/* `out` gets the text and a NUL. ERR_TOO_LARGE, ERR_PROTOCOL. */
 int wire_text_copy(struct bytes text, enum wire_text_kind kind, char *out,
                    size_t capacity) MUST_USE;
+/* Unless the text is UTF-8 without NUL, replaces each byte that is NUL or not ASCII with '?'. */
+void wire_text_clean(char *text, size_t size);
 
-struct wire_text {
-    struct wire_decoder *decoder;
-    enum wire_text_kind kind;
-    char *out;
-    size_t capacity;
+/* Takes an array of `count` elements, and gives it with a further, zeroed one. Its capacity follows
+ * from `count`, so the array must come from this function. */
+void *wire_array_add(void *items, uint32_t count, size_t element_bytes);
+
+/* ---- writing ---- */
+
+struct wire_writer {
+    uint8_t *data; /* NULL: only count */
+    size_t size;
 };
-void wire_bind_text(pb_callback_t *field, struct wire_text *text, struct wire_decoder *decoder,
-                    enum wire_text_kind kind, char *out, size_t capacity);
 
-/* Repeated bytes, texts or messages: `take` gets each as a view. */
-typedef int (*wire_take_fn)(void *context, struct bytes element);
-struct wire_list {
-    struct wire_decoder *decoder;
-    wire_take_fn take;
-    void *context;
-};
-void wire_bind_list(pb_callback_t *field, struct wire_list *list, struct wire_decoder *decoder,
-                    wire_take_fn take, void *context);
+/* Appends what the statements write to the writer `w`. They run twice. */
+#define WIRE_APPEND(out, ...)                                                                      \
+    do {                                                                                           \
+        struct wire_writer *const w = &(struct wire_writer){};                                     \
+        __VA_ARGS__                                                                                \
+        size_t counted = w->size;                                                                  \
+        *w = (struct wire_writer){.data = buf_reserve(out, counted)};                              \
+        __VA_ARGS__                                                                                \
+        ASSERT(w->size == counted);                                                                \
+        (out)->size += counted;                                                                    \
+    } while (0)
 
-/* Repeated uint64, packed or not. The owner frees items, whatever the decoding gave. */
-struct wire_numbers {
-    struct wire_decoder *decoder;
-    uint32_t count_max;
-    uint32_t count;
-    uint32_t capacity;
-    uint64_t *items;
-};
-void wire_bind_numbers(pb_callback_t *field, struct wire_numbers *numbers,
-                       struct wire_decoder *decoder, uint32_t count_max);
+/* Writes a number without a tag. */
+void wire__write_fixed(uint8_t *at, enum wire_type type, uint64_t number);
+WIRE_INLINE void wire_write_number(struct wire_writer *w, enum wire_type type, uint64_t number)
+{
+    size_t size = type == WIRE_FIXED64   ? sizeof(uint64_t)
+                  : type == WIRE_FIXED32 ? sizeof(uint32_t)
+                                         : (size_t)(63 - __builtin_clzll(number | 1)) / WIRE_VARINT_BITS + 1;
+    uint8_t *at = w->data != NULL ? w->data + w->size : NULL;
+    w->size += size;
+    if (at != NULL && type != WIRE_VARINT) {
+        wire__write_fixed(at, type, number);
+    } else if (at != NULL) {
+        for (; number >= WIRE_VARINT_MORE; number >>= WIRE_VARINT_BITS) {
+            *at++ = (uint8_t)number | WIRE_VARINT_MORE;
+        }
+        *at = (uint8_t)number;
+    }
+}
 
-/* A heap array being filled: room for one more element, ERR_TOO_LARGE when there are count_max. */
-int wire_array_grow(void **items, uint32_t *capacity, uint32_t count, uint32_t count_max,
-                    size_t element_bytes) MUST_USE;
+WIRE_INLINE void wire_put_number(struct wire_writer *w, uint32_t field, enum wire_type type,
+                                   uint64_t number)
+{
+    wire_write_number(w, WIRE_VARINT, field << WIRE_TYPE_BITS | type);
+    wire_write_number(w, type, number);
+}
 
-/* ---- out ---- */
+/* The caller writes the `size` bytes of the field next. */
+WIRE_INLINE void wire_put_length(struct wire_writer *w, uint32_t field, size_t size)
+{
+    wire_write_number(w, WIRE_VARINT, field << WIRE_TYPE_BITS | WIRE_SIZED);
+    wire_write_number(w, WIRE_VARINT, size);
+}
 
-/* Appends `message`. It cannot fail: a message that does not encode is a bug of this room. */
-void wire_encode(const pb_msgdesc_t *fields, const void *message, struct buf *out);
+WIRE_INLINE void wire_put_bytes(struct wire_writer *w, uint32_t field, struct bytes bytes)
+{
+    wire_put_length(w, field, bytes.size);
+    if (w->data != NULL && bytes.size > 0) {
+        memcpy(w->data + w->size, bytes.data, bytes.size);
+    }
+    w->size += bytes.size;
+}
 
-/* A text in a fixed array, which must end in it. */
-struct bytes wire_text_view(const char *text, size_t capacity);
-/* True when the bytes are well-formed UTF-8 and none is NUL. */
-bool wire_text_is_clean(struct bytes text);
+/* `name` is the struct's name, for which the generated file defines size_NAME and write_NAME. */
+#define WIRE_PUT_MESSAGE(w, field, name, message)                                                  \
+    do {                                                                                           \
+        size_t nested = size_##name(message);                                                      \
+        wire_put_length(w, field, nested);                                                         \
+        (w)->size += (w)->data != NULL ? write_##name(message, (w)->data + (w)->size) : nested;    \
+    } while (0)
 
-/* All of these encode nothing for an empty one, as proto3 says. `bytes` and what it points at must
- * outlive the encoding. */
-void wire_put_bytes(pb_callback_t *field, const struct bytes *bytes);
+void wire_put_double(struct wire_writer *w, uint32_t field, double number);
+void wire_put_text(struct wire_writer *w, uint32_t field, enum wire_text_kind kind,
+                   const char *text, size_t capacity);
 
-/* `count` parts, each written by `put` with wire_put_element or wire_put_message. */
-typedef bool (*wire_put_fn)(pb_ostream_t *stream, const pb_field_t *field, const void *context,
-                            uint32_t index);
-struct wire_parts {
-    uint32_t count;
-    wire_put_fn put;
-    const void *context;
-};
-void wire_put_parts(pb_callback_t *field, struct wire_parts *parts, uint32_t count, wire_put_fn put,
-                    const void *context);
-bool wire_put_element(pb_ostream_t *stream, const pb_field_t *field, struct bytes element);
-bool wire_put_message(pb_ostream_t *stream, const pb_field_t *field, const pb_msgdesc_t *fields,
-                      const void *message);
-
-struct wire_numbers_out {
-    uint32_t count;
-    const uint64_t *items;
-};
-void wire_put_numbers(pb_callback_t *field, struct wire_numbers_out *numbers, uint32_t count,
-                      const uint64_t *items);
-
-/* Each writes one field, unless it is zero or empty. They are several times faster than pb_encode. */
-bool wire_write_number(pb_ostream_t *stream, uint32_t tag, uint64_t number);
-bool wire_write_bytes(pb_ostream_t *stream, uint32_t tag, struct bytes bytes);
-bool wire_write_numbers(pb_ostream_t *stream, uint32_t tag, const struct wire_numbers_out *numbers);
+/* Appends a field that holds what `encode` makes of `value`. It is encoded only once. */
+void wire_append_encoded(struct buf *out, uint32_t field,
+                         void (*encode)(const void *value, struct buf *out), const void *value);
 
 #endif

@@ -2,7 +2,7 @@
 #ifndef PROTO_RANGES_SNAPSHOT_SCOPE_H
 #define PROTO_RANGES_SNAPSHOT_SCOPE_H
 
-#include "proto/messages/messages_snapshot.h"
+#include "proto/messages/messages.h"
 #include "proto/ranges/map_view.h"
 
 /* Overwrites `storage`, from which the result may borrow. */

@@ -3,7 +3,7 @@
 
 #include "base/assert.h"
 #include "base/clock.h"
-#include "proto/messages/messages_api.h"
+#include "proto/messages/messages.h"
 #include "server/auth/auth.h"
 
 #include <inttypes.h>
@@ -84,7 +84,7 @@ void api_status_of(int code, enum skv_outcome outcome, const char *text, struct 
     api_status_add_number(out, "shardkv-code", (uint64_t)code);
     (void)snprintf(out->text, sizeof(out->text), "%s",
                    text != NULL && text[0] != '\0' ? text : default_text(code, outcome));
-    msg_api_clean_text(out->text);
+    msg_clean_text(out->text);
 }
 
 void api_status_of_error(int error, const char *text, struct rpc_status *out)

@@ -3,8 +3,6 @@
 
 #include "base/assert.h"
 #include "proto/messages/messages.h"
-#include "proto/messages/messages_json.h"
-#include "proto/messages/messages_snapshot.h"
 #include "proto/ranges/scan/scan_bounds.h"
 #include "proto/ranges/scan/scan_parts.h"
 #include "proto/request/reservation.h"
@@ -334,7 +332,8 @@ static void describe_roles(struct bytes request, struct words *words)
 static void describe_json(struct bytes request, struct words *words)
 {
     struct msg_json_request message;
-    if (msg_json_request_decode(request, &message) == 0 && message.json.size > 0) {
+    if (msg_json_request_decode_up_to(request, JSON_REQUEST_BYTES_MAX, &message) == 0 &&
+        message.json.size > 0) {
         const uint8_t *key = memmem(message.json.data, message.json.size, "_key\"", 5);
         size_t size = key != NULL ? (size_t)(key - message.json.data) + 5 : message.json.size;
         add(words, "%.*s", (int)size, (const char *)message.json.data);

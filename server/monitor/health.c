@@ -3,8 +3,8 @@
 #include "server/monitor/health.h"
 
 #include "base/assert.h"
+#include "proto/generated/health.h"
 #include "server/monitor/services.h"
-#include "proto/messages/messages_standard.h"
 
 #include <pthread.h>
 #include <stdlib.h>
@@ -72,10 +72,10 @@ static void handle_health_check(void *context, struct rpc_call *call, struct byt
 {
     (void)owner;
     struct health *health = context;
-    struct bytes name;
+    struct msg_health_request asked;
     bool needs_leader = false;
-    int error = msg_health_request_decode(request, &name);
-    if (error != 0 || !find_service(health, name, &needs_leader)) {
+    int error = msg_health_request_decode(request, &asked);
+    if (error != 0 || !find_service(health, asked.service, &needs_leader)) {
         rpc_call_fail(call, error != 0 ? error : ERR_NOT_FOUND,
                       error != 0 ? NULL : "this server has no such service");
         return;
@@ -84,7 +84,7 @@ static void handle_health_check(void *context, struct rpc_call *call, struct byt
     enum health_status status = status_of(health, needs_leader);
     pthread_mutex_unlock(&health->mutex);
     struct buf reply = {0};
-    msg_health_response_encode(status, &reply);
+    msg_health_response_encode(&(struct msg_health_response){.status = status}, &reply);
     rpc_call_reply(call, &reply);
     buf_deinit(&reply);
 }
@@ -99,7 +99,7 @@ static void tell(struct watcher *watcher, enum health_status of_service)
         return;
     }
     struct buf message = {0};
-    msg_health_response_encode(status, &message);
+    msg_health_response_encode(&(struct msg_health_response){.status = status}, &message);
     if (rpc_stream_send(watcher->stream, &message) == 0) {
         watcher->told = status;
     }
@@ -153,13 +153,13 @@ static bool watch_message(void *context, struct rpc_stream *stream, struct bytes
     (void)owner;
     struct health *health = context;
     struct watcher *watcher = rpc_stream_user(stream);
-    struct bytes name;
-    if (msg_health_request_decode(message, &name) != 0) {
+    struct msg_health_request asked;
+    if (msg_health_request_decode(message, &asked) != 0) {
         rpc_stream_cancel(stream);
         return true;
     }
     pthread_mutex_lock(&health->mutex);
-    watcher->is_known = find_service(health, name, &watcher->needs_leader);
+    watcher->is_known = find_service(health, asked.service, &watcher->needs_leader);
     watcher->asked = true;
     tell(watcher, status_of(health, watcher->needs_leader));
     set_timer(health);

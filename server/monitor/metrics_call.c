@@ -2,7 +2,7 @@
 #include "server/monitor/metrics_call.h"
 
 #include "base/threads/worker.h"
-#include "proto/messages/messages_json.h"
+#include "proto/messages/messages.h"
 #include "proto/methods.h"
 
 #include <jansson.h>

@@ -2,9 +2,11 @@
  * Extensions are a thing of proto2, and this house has none. */
 #include "server/monitor/reflection.h"
 
-#include "server/monitor/services.h"
 #include "proto/descriptors.h"
-#include "proto/messages/messages_standard.h"
+#include "proto/generated/reflection.h"
+#include "server/monitor/services.h"
+
+#include <string.h>
 
 enum { GRPC_NOT_FOUND = 5, GRPC_UNIMPLEMENTED = 12 };
 /* A request holds only names, and its response repeats it. */
@@ -13,54 +15,64 @@ enum { REQUEST_BYTES_MAX = 64 * 1024 };
 /* What stands behind a method's context. */
 static const enum method_server kinds[] = {METHOD_BY_REPLICAS, METHOD_BY_CONTROLLERS};
 
-static void answer_file(struct bytes request, const struct descriptor_file *file, struct buf *out)
+static void refuse(struct msg_reflection_response *out, int32_t status, const char *text)
+{
+    out->message_response_case = MSG_REFLECTION_RESPONSE_ERROR_RESPONSE_FIELD;
+    out->error_response.error_code = status;
+    out->error_response.error_message = bytes_of_string(text);
+}
+
+static void answer_file(const struct descriptor_file *file, struct msg_reflection_response *out)
 {
     if (file == NULL) {
-        msg_reflection_error_encode(request, GRPC_NOT_FOUND, "there is no such file or symbol",
-                                    out);
+        refuse(out, GRPC_NOT_FOUND, "there is no such file or symbol");
         return;
     }
-    msg_reflection_file_encode(request, bytes_of(file->data, file->size), out);
+    out->message_response_case = MSG_REFLECTION_RESPONSE_FILE_DESCRIPTOR_RESPONSE_FIELD;
+    out->file_descriptor_response.file_count = 1;
+    out->file_descriptor_response.file_descriptor_proto[0] = bytes_of(file->data, file->size);
 }
 
-static void answer_services(struct bytes request, enum method_server kind, struct buf *out)
+static void answer_services(enum method_server kind, struct msg_reflection_response *out)
 {
+    static_assert((int)SERVICES_MAX <= (int)REFLECTION_SERVICES_MAX);
     struct served_service services[SERVICES_MAX];
-    struct bytes names[SERVICES_MAX];
-    size_t count = services_list(kind, services);
-    for (size_t i = 0; i < count; i++) {
-        names[i] = services[i].name;
+    out->message_response_case = MSG_REFLECTION_RESPONSE_LIST_SERVICES_RESPONSE_FIELD;
+    out->list_services_response.service_count = (uint32_t)services_list(kind, services);
+    for (size_t i = 0; i < out->list_services_response.service_count; i++) {
+        out->list_services_response.service[i].name = services[i].name;
     }
-    msg_reflection_services_encode(request, names, (uint32_t)count, out);
 }
 
-static void answer(struct bytes request, const struct msg_reflection_request *asked,
-                   enum method_server kind, struct buf *out)
+static void answer(const struct msg_reflection_request *asked, enum method_server kind,
+                   struct msg_reflection_response *out)
 {
-    switch (asked->kind) {
-    case REFLECTION_FILE:
-        answer_file(request, descriptor_by_name(asked->text), out);
+    switch (asked->message_request_case) {
+    case MSG_REFLECTION_REQUEST_FILE_BY_FILENAME_FIELD:
+        answer_file(descriptor_by_name(asked->file_by_filename), out);
         return;
-    case REFLECTION_SYMBOL:
-        answer_file(request, descriptor_by_symbol(asked->text), out);
+    case MSG_REFLECTION_REQUEST_FILE_CONTAINING_SYMBOL_FIELD:
+        answer_file(descriptor_by_symbol(asked->file_containing_symbol), out);
         return;
-    case REFLECTION_SERVICES:
-        answer_services(request, kind, out);
+    case MSG_REFLECTION_REQUEST_LIST_SERVICES_FIELD:
+        answer_services(kind, out);
         return;
-    case REFLECTION_EXTENSIONS_OF_TYPE:
-        if (descriptor_by_symbol(asked->text) != NULL) {
-            msg_reflection_extensions_encode(request, asked->text, out);
+    case MSG_REFLECTION_REQUEST_ALL_EXTENSION_NUMBERS_OF_TYPE_FIELD:
+        if (descriptor_by_symbol(asked->all_extension_numbers_of_type) != NULL) {
+            out->message_response_case =
+                MSG_REFLECTION_RESPONSE_ALL_EXTENSION_NUMBERS_RESPONSE_FIELD;
+            out->all_extension_numbers_response.base_type_name =
+                asked->all_extension_numbers_of_type;
             return;
         }
         break;
-    case REFLECTION_EXTENSION:
+    case MSG_REFLECTION_REQUEST_FILE_CONTAINING_EXTENSION_FIELD:
         break;
-    case REFLECTION_NOTHING:
-        msg_reflection_error_encode(request, GRPC_UNIMPLEMENTED, "unsupported reflection request",
-                                    out);
+    default:
+        refuse(out, GRPC_UNIMPLEMENTED, "unsupported reflection request");
         return;
     }
-    msg_reflection_error_encode(request, GRPC_NOT_FOUND, "there is no such type or extension", out);
+    refuse(out, GRPC_NOT_FOUND, "there is no such type or extension");
 }
 
 static bool take_message(void *context, struct rpc_stream *stream, struct bytes message,
@@ -73,7 +85,11 @@ static bool take_message(void *context, struct rpc_stream *stream, struct bytes 
     int error = message.size > REQUEST_BYTES_MAX ? ERR_TOO_LARGE
                                                  : msg_reflection_request_decode(message, &asked);
     if (error == 0) {
-        answer(message, &asked, *kind, &reply);
+        struct msg_reflection_response response;
+        memset(&response, 0, sizeof(response)); /* all of its union */
+        response.original_request = message;
+        answer(&asked, *kind, &response);
+        msg_reflection_response_encode(&response, &reply);
         error = rpc_stream_send(stream, &reply);
     }
     if (error != 0) { /* it is no question, or its client asks for ever and reads nothing */

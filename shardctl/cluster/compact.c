@@ -2,7 +2,7 @@
 #include "base/containers/array.h"
 #include "base/threads/thread.h"
 #include "client/client_rpc.h"
-#include "proto/messages/messages_compact.h"
+#include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "shardctl/view.h"
 

@@ -3,7 +3,7 @@
 #define SHARDCTL_ORDERED_ORDERED_INTERNAL_H
 
 #include "backup/formats/encoding.h"
-#include "proto/ranges/messages_ranges.h"
+#include "proto/messages/messages.h"
 #include "proto/ranges/range_info.h"
 #include "shardctl/ordered/ordered.h"
 

@@ -6,7 +6,7 @@
 #include "base/clock.h"
 #include "base/limits/budget.h"
 #include "base/rng.h"
-#include "proto/messages/messages_grants.h"
+#include "proto/messages/messages.h"
 #include "server/auth/auth.h"
 
 #include <sys/queue.h>

@@ -4,7 +4,7 @@
 
 #include "base/log.h"
 #include "base/threads/ticker.h"
-#include "proto/ranges/messages_ranges.h"
+#include "proto/messages/messages.h"
 #include "proto/request/request_id.h"
 #include "shardctrler/balance/group_poll.h"
 

@@ -4,7 +4,7 @@
 #define SHARDCTRLER_ORDERED_RANGE_STATE_H
 
 #include "base/containers/array.h"
-#include "proto/ranges/messages_ranges.h"
+#include "proto/messages/messages.h"
 #include "proto/ranges/range_info.h"
 
 struct range_state {

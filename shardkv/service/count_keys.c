@@ -4,8 +4,8 @@
 
 #include "base/codec.h"
 #include "base/rng.h"
+#include "proto/messages/messages.h"
 #include "proto/methods.h"
-#include "proto/redis/messages_count.h"
 #include "server/auth/auth.h"
 #include "shardkv/machine/count/kv_count.h"
 #include "shardkv/store/store_failure.h"
@@ -29,12 +29,30 @@ struct count_call {
     struct kv_count_progress progress;
 };
 
+static void add_counts(struct msg_count_response *response, const struct key_counts *counts)
+{
+    response->readable = counts->readable;
+    for (uint32_t db = 0; db < KEY_DATABASES; db++) {
+        const struct key_count *count = &counts->databases[db];
+        if ((counts->known >> db & 1) != 0) {
+            response->counts[response->count_count++] =
+                (struct msg_key_count){.database = db,
+                                       .keys = count->keys,
+                                       .expiring = count->expiring,
+                                       .overdue = count->overdue,
+                                       .ttl_sum_ms = count->ttl_sum_ms,
+                                       .position = count->position,
+                                       .approximate = count->is_approximate};
+        }
+    }
+}
+
 static void send_reply(struct count_call *call, int error, const char *text)
 {
     struct kv_service *service = call->service;
     struct msg_count_response response = {0};
     if (error == 0) {
-        response.counts = call->progress.counts;
+        add_counts(&response, &call->progress.counts);
         response.shards = call->progress.shards;
         response.started_ms = call->progress.started_ms;
         response.is_building = call->progress.is_building;

@@ -372,10 +372,11 @@ static int check_request(const struct snapshot_call *call, const char **text)
 static int admit(struct snapshot_call *call, const char **text)
 {
     const struct msg_snapshot_request *request = &call->request;
-    size_t number_count = (size_t)request->shards.capacity + request->coordinators.capacity +
-                          request->known_versions.capacity;
-    size_t bytes = sizeof(*call) + number_count * sizeof(uint64_t) +
-                   request->keys.capacity * sizeof(struct bytes);
+    size_t number_count =
+        (size_t)request->shards.count + request->coordinators.count + request->known_versions.count;
+    /* A list has up to twice the space that it uses. */
+    size_t bytes = sizeof(*call) + 2 * (number_count * sizeof(uint64_t) +
+                                        request->keys.count * sizeof(struct bytes));
     if (request->step != SNAPSHOT_OBSERVE && request->step != SNAPSHOT_ADD_KEYS) {
         charge_force(&call->memory, bytes); /* the later steps release what a snapshot holds */
         return 0;

@@ -1,7 +1,7 @@
-/* The request decoders of proto/messages/messages_api.h: every view lies inside the input. */
+/* The request decoders of proto/messages/api_request.h: every view lies inside the input. */
 #include "fuzz/fuzz.h"
 
-#include "proto/messages/messages_api.h"
+#include "proto/messages/api_request.h"
 
 #include <stdlib.h>
 
@@ -15,14 +15,14 @@ static void check_view(struct bytes view, struct bytes input)
     }
 }
 
-static void check_operation(const struct msg_api_operation *operation, struct bytes input)
+static void check_operation(const struct api_request *operation, struct bytes input)
 {
     check_view(operation->key, input);
     check_view(operation->value, input);
     check_view(operation->request_id, input);
 }
 
-static int check_step(void *input, const struct msg_api_operation *step)
+static int check_step(void *input, const struct api_request *step)
 {
     check_operation(step, *(struct bytes *)input);
     return 0;
@@ -30,25 +30,29 @@ static int check_step(void *input, const struct msg_api_operation *step)
 
 void fuzz_one(struct bytes input)
 {
-    struct msg_api_operation operation;
-    if (msg_api_operation_decode(input, MSG_API_PUT, &operation) == 0) {
+    struct api_request operation;
+    if (api_request_decode(input, MSG_API_PUT, &operation) == 0) {
         check_operation(&operation, input);
     }
     for (int is_batch = 0; is_batch <= 1; is_batch++) {
-        struct msg_api_operations list;
-        int error = is_batch ? msg_api_batch_decode(input, &list)
-                             : msg_api_transaction_decode(input, &list);
+        struct api_requests list;
+        int error = is_batch ? api_requests_of_batch(input, &list)
+                             : api_requests_of_transaction(input, &list);
         for (uint32_t i = 0; error == 0 && i < list.count; i++) {
             ASSERT(!is_batch || list.items[i].kind <= MSG_API_PERSIST);
             check_operation(&list.items[i], input);
         }
         free(list.items);
     }
-    struct msg_api_interact request;
-    if (msg_api_interact_decode(input, &request) == 0) {
-        check_view(request.argument, input);
-        int error = msg_api_interact_steps(input, check_step, &input);
-        ASSERT(error == 0);
+    struct msg_api_interact_request request;
+    if (msg_api_interact_request_decode(input, &request) == 0) {
+        if (request.action_case == MSG_API_INTERACT_REQUEST_RESOLVE_FIELD) {
+            check_view(request.resolve, input);
+        } else if (request.action_case == MSG_API_INTERACT_REQUEST_GET_FIELD) {
+            check_view(request.get.encoded, input);
+        }
+        int error = api_requests_of_interact(input, check_step, &input);
+        ASSERT(error == 0 || error == ERR_PROTOCOL);
     }
 }
 

@@ -10,16 +10,10 @@
 
 #include "base/crc32c.h"
 #include "fuzz/service_host.h"
-#include "proto/etcd/messages_access.h"
 #include "proto/command.h"
+#include "proto/etcd/messages_access.h"
 #include "proto/messages/messages.h"
-#include "proto/messages/messages_clock.h"
-#include "proto/messages/messages_compact.h"
-#include "proto/messages/messages_grants.h"
-#include "proto/messages/messages_snapshot.h"
 #include "proto/methods.h"
-#include "proto/ranges/messages_ranges.h"
-#include "proto/redis/messages_count.h"
 #include "proto/shard_hash.h"
 #include "shardctrler/service.h"
 #include "shardkv/machine/kv_command.h"
@@ -444,7 +438,9 @@ static void seed_controller(const char *method, struct buf *out)
         msg_watch_request_encode(
             &(struct msg_watch_request){.cluster_id = CLUSTER, .with_roles = true}, out);
     } else if (IS(METHOD_CONTROLLER_GRANTS)) {
-        msg_grant_request_encode(&(struct msg_grant_request){3, {1, 2, 1}, bytes_of_string("note")},
+        msg_grant_request_encode(&(struct msg_grant_request){.name_count = 3,
+                                                             .names = {1, 2, 1},
+                                                             .note = bytes_of_string("note")},
                                  out);
     } else if (IS(METHOD_CONTROLLER_CHANGE_ROLES)) {
         struct msg_change_roles_request request = {

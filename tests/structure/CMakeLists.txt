@@ -22,3 +22,4 @@ skv_test(structure.unit_select default ENV "SHARDKV_TESTS=test_session_idle_* no
 
 include(scenarios.cmake)
 skv_test(structure.scenarios default NO_SANITIZER COMMAND ${PYTHON3} ${here}/scenarios.py ${CMAKE_BINARY_DIR} ${CMAKE_CTEST_COMMAND})
+skv_test(structure.generator default NO_SANITIZER COMMAND ${PYTHON3} -B ${CMAKE_CURRENT_SOURCE_DIR}/test_generator.py ${PROJECT_SOURCE_DIR} ${PROJECT_BINARY_DIR})

@@ -30,8 +30,7 @@ while read -r object; do
     room=${object#"$build"/}
     room=${room%%/CMakeFiles/*}
     symbols=$(undefined_of "$object")
-    # Tables that nanopb made of proto/grpc/ are ours, and named after their packages.
-    if grep -vE '^grpc_(health|reflection)_v1_' <<<"$symbols" | grep -qE '^(grpc_|gpr_)'; then
+    if grep -qE '^(grpc_|gpr_)' <<<"$symbols"; then
         if [ "$room" = base/rpc ]; then rpc_seen=1; else complain "$room refers to gRPC in $object"; fi
     fi
     if grep -q '^rocksdb_' <<<"$symbols"; then

@@ -2,7 +2,7 @@
 #include "support/fake_cluster.h"
 
 #include "base/assert.h"
-#include "proto/messages/messages_snapshot.h"
+#include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "proto/row_sum.h"
 #include "proto/shard_hash.h"

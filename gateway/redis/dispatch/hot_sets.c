@@ -26,7 +26,7 @@
 #include "base/metrics.h"
 #include "client/controller/leader_stream.h"
 #include "gateway/redis/storage/layout.h"
-#include "proto/messages/messages_grants.h"
+#include "proto/messages/messages.h"
 #include "proto/methods.h"
 
 #include <event2/event.h>

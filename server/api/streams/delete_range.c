@@ -1,5 +1,5 @@
 /* KeyValue.DeleteRange, as a task (task.h). */
-#include "proto/messages/messages_api_streams.h"
+#include "proto/generated/shardkv_api.h"
 #include "server/api/status.h"
 #include "server/api/streams/task.h"
 
@@ -17,8 +17,8 @@ struct delete_task {
 static uint64_t open_deletion(struct delete_task *self, uint64_t now_ns)
 {
     struct task *task = &self->task;
-    struct msg_api_delete_range request;
-    if (msg_api_delete_range_decode(task->request, &request) != 0) {
+    struct msg_api_delete_range_request request;
+    if (msg_api_delete_range_request_decode(task->request, &request) != 0) {
         return task_fail(task, SKV_INVALID, "the request is not a valid DeleteRangeRequest");
     }
     if (request.prefix.size + request.start.size + request.end.size == 0 && !request.all) {
@@ -71,7 +71,10 @@ static uint64_t step(struct task *task, uint64_t now_ns)
     task->complete = self->failure == SKV_OK && progress.finished != 0;
     bool due = self->failure != SKV_OK || now_ns >= self->report_ns;
     if (task->complete || (due && progress.deleted > self->reported_count)) {
-        msg_api_progress_encode(progress.deleted, task->complete, &task->response);
+        msg_api_delete_range_response_encode(
+            &(struct msg_api_delete_range_response){.deleted = progress.deleted,
+                                                    .done = task->complete},
+            &task->response);
         self->reported_count = progress.deleted;
         self->report_ns = now_ns + PROGRESS_NS;
     }

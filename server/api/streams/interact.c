@@ -9,7 +9,7 @@
 #include "base/min_max.h"
 #include "client/embedded.h"
 #include "client/interactive/remote.h"
-#include "proto/messages/messages_api_streams.h"
+#include "proto/generated/shardkv_api.h"
 #include "proto/transaction.h"
 #include "server/api/streams/task.h"
 #include "server/api/unary/call.h"
@@ -29,9 +29,9 @@ struct interact_task {
     struct task task;
     struct skv_tx *tx; /* NULL before the first request */
     enum phase phase;
-    enum msg_api_tx_state state; /* of the last response */
+    enum msg_api_interact_response_state state; /* of the last response */
     /* Of the current request: */
-    struct msg_api_interact request;
+    struct msg_api_interact_request request;
     struct skv_scan_options scan;
     ARRAY(struct skv_key) keys;
     struct skv_result *results;
@@ -52,15 +52,17 @@ static void clear_request(struct interact_task *self)
     self->entry_count = self->sent_count = 0;
 }
 
-static uint64_t respond(struct interact_task *self, enum msg_api_tx_state state)
+static uint64_t respond(struct interact_task *self, enum msg_api_interact_response_state state)
 {
     struct task *task = &self->task;
-    msg_api_interact_finish(state, false, &task->response);
+    msg_api_interact_response_encode(&(struct msg_api_interact_response){.state = state},
+                                     &task->response);
     clear_request(self);
     (void)task_reserve(task, TRANSACTION_BYTES);
     self->phase = AWAITING;
     self->state = state;
-    task->complete = state == MSG_API_TX_COMMITTED || self->request.action == MSG_API_TX_RESOLVE;
+    task->complete = state == MSG_API_INTERACT_RESPONSE_COMMITTED ||
+                     self->request.action_case == MSG_API_INTERACT_REQUEST_RESOLVE_FIELD;
     if (!task->complete) {
         task_release_request(task);
     }
@@ -92,19 +94,22 @@ static uint64_t send_page(struct interact_task *self)
         const struct msg_api_entry entry = entry_at(self, self->sent_count);
         size_t bytes = entry.key.size + entry.value.size;
         if (response->size > 0 && response->size + bytes > TASK_RESPONSE_BYTES) {
-            msg_api_interact_finish(MSG_API_TX_ACTIVE, true, response);
+            msg_api_interact_response_encode(
+                &(struct msg_api_interact_response){.state = MSG_API_INTERACT_RESPONSE_ACTIVE,
+                                                    .more = true},
+                response);
             self->phase = PAGING;
             return TASK_AGAIN;
         }
         task_size_response(&self->task, bytes);
-        msg_api_add_entry(&entry, response);
+        msg_api_interact_response_add_entries(&entry, response);
     }
-    return respond(self, MSG_API_TX_ACTIVE);
+    return respond(self, MSG_API_INTERACT_RESPONSE_ACTIVE);
 }
 
 static uint64_t report_failure(struct interact_task *self, const struct skv_result *result)
 {
-    bool is_commit = self->request.action == MSG_API_TX_COMMIT;
+    bool is_commit = self->request.action_case == MSG_API_INTERACT_REQUEST_COMMIT_FIELD;
     const char *text = skv_tx_error(self->tx);
     if (result->outcome == SKV_UNKNOWN) {
         text = "the commit was not confirmed and may have been executed";
@@ -134,9 +139,10 @@ static uint64_t end_attempt(struct interact_task *self)
     }
     if (code == SKV_RETRY) {
         (void)rpc_stream_set_in_doubt(self->task.stream, false);
-        return respond(self, MSG_API_TX_RETRY);
+        return respond(self, MSG_API_INTERACT_RESPONSE_RETRY);
     }
-    return code == SKV_OK ? respond(self, MSG_API_TX_COMMITTED) : report_failure(self, &result);
+    return code == SKV_OK ? respond(self, MSG_API_INTERACT_RESPONSE_COMMITTED)
+                          : report_failure(self, &result);
 }
 
 static uint64_t prepare(struct interact_task *self)
@@ -148,18 +154,20 @@ static uint64_t prepare(struct interact_task *self)
     if (ticket.size == 0) {
         return end_attempt(self);
     }
-    msg_api_add_ticket(ticket, &self->task.response);
-    return respond(self, MSG_API_TX_PREPARED);
+    msg_api_interact_response_encode(&(struct msg_api_interact_response){.ticket = ticket},
+                                     &self->task.response);
+    return respond(self, MSG_API_INTERACT_RESPONSE_PREPARED);
 }
 
 static uint64_t resolve(struct interact_task *self)
 {
-    int code = client_tx_resolve(self->tx, self->request.argument);
+    int code = client_tx_resolve(self->tx, self->request.resolve);
     if (code == SKV_PENDING) {
         return UINT64_MAX;
     }
     if (code == SKV_OK || code == SKV_RETRY) {
-        return respond(self, code == SKV_OK ? MSG_API_TX_COMMITTED : MSG_API_TX_RETRY);
+        return respond(self, code == SKV_OK ? MSG_API_INTERACT_RESPONSE_COMMITTED
+                                            : MSG_API_INTERACT_RESPONSE_RETRY);
     }
     return task_fail(&self->task, code,
                      code == SKV_INVALID ? "'resolve' needs the ticket of a PREPARED response"
@@ -175,7 +183,7 @@ static uint64_t answer(struct interact_task *self, int code)
     case SKV_OK:
         return send_page(self);
     case SKV_CONFLICT:
-        return respond(self, MSG_API_TX_CONFLICT);
+        return respond(self, MSG_API_INTERACT_RESPONSE_CONFLICT);
     default: {
         struct skv_result result; /* a timeout may turn out to be due to conflicts */
         code = skv_tx_finish(self->tx, 0, &result);
@@ -187,37 +195,37 @@ static uint64_t answer(struct interact_task *self, int code)
 
 static uint64_t act(struct interact_task *self)
 {
-    switch (self->request.action) {
-    case MSG_API_TX_NONE:
-        return answer(self, self->state == MSG_API_TX_CONFLICT ? SKV_CONFLICT : SKV_OK);
-    case MSG_API_TX_GET:
+    switch (self->request.action_case) {
+    case MSG_API_INTERACT_REQUEST_GET_FIELD:
         return answer(self,
                       skv_tx_get_many(self->tx, self->keys.items, self->keys.count, self->results));
-    case MSG_API_TX_SCAN:
+    case MSG_API_INTERACT_REQUEST_SCAN_FIELD:
         return answer(self, skv_tx_scan(self->tx, &self->scan, &self->entry_count));
-    case MSG_API_TX_FINISH:
+    case MSG_API_INTERACT_REQUEST_FINISH_FIELD:
         return prepare(self);
-    case MSG_API_TX_COMMIT:
+    case MSG_API_INTERACT_REQUEST_COMMIT_FIELD:
         return end_attempt(self);
-    case MSG_API_TX_RESOLVE:
+    case MSG_API_INTERACT_REQUEST_RESOLVE_FIELD:
         return resolve(self);
+    default:
+        return answer(self,
+                      self->state == MSG_API_INTERACT_RESPONSE_CONFLICT ? SKV_CONFLICT : SKV_OK);
     }
-    UNREACHABLE();
 }
 
 /* ---- requests: these return an skv_code, and explain a failure in *why ---- */
 
-static int check_order(const struct interact_task *self, const char **why)
+static int check_order(const struct interact_task *self, uint32_t step_count, const char **why)
 {
-    const struct msg_api_interact *request = &self->request;
-    bool is_commit = request->action == MSG_API_TX_COMMIT;
-    bool is_resolve = request->action == MSG_API_TX_RESOLVE;
+    const struct msg_api_interact_request *request = &self->request;
+    bool is_commit = request->action_case == MSG_API_INTERACT_REQUEST_COMMIT_FIELD;
+    bool is_resolve = request->action_case == MSG_API_INTERACT_REQUEST_RESOLVE_FIELD;
     if (self->tx != NULL && (request->timeout_ms != 0 || is_resolve)) {
         *why = "only the first request of a call may have 'timeout_ms' or 'resolve'";
-    } else if (is_commit != (self->state == MSG_API_TX_PREPARED)) {
+    } else if (is_commit != (self->state == MSG_API_INTERACT_RESPONSE_PREPARED)) {
         *why = is_commit ? "'commit' must follow PREPARED; send 'finish' first"
                          : "only 'commit' may follow PREPARED; cancel the call to abort";
-    } else if ((is_commit || is_resolve) && request->step_count > 0) {
+    } else if ((is_commit || is_resolve) && step_count > 0) {
         *why = "'commit' and 'resolve' take no conditions or mutations; send them with 'finish'";
     } else {
         return SKV_OK;
@@ -256,7 +264,7 @@ struct step_target {
     const char **why;
 };
 
-static int add_step(void *context, const struct msg_api_operation *operation)
+static int add_step(void *context, const struct api_request *operation)
 {
     const struct step_target *target = context;
     struct api_decimal delta;
@@ -279,22 +287,23 @@ static int add_step(void *context, const struct msg_api_operation *operation)
     return code;
 }
 
-static int count_key(void *count, struct bytes key)
+static int count_key(void *count, const struct bytes *key)
 {
     ++*(size_t *)count;
-    return key.size == 0 ? ERR_INVALID : key.size > SKV_KEY_BYTES_MAX ? ERR_TOO_LARGE : 0;
+    return key->size == 0 ? ERR_INVALID : key->size > SKV_KEY_BYTES_MAX ? ERR_TOO_LARGE : 0;
 }
 
-static int take_key(void *context, struct bytes key)
+static int take_key(void *context, const struct bytes *key)
 {
     struct interact_task *self = context;
-    ARRAY_PUSH(&self->keys, (struct skv_key){.key = key.data, .size = key.size});
+    ARRAY_PUSH(&self->keys, (struct skv_key){.key = key->data, .size = key->size});
     return 0;
 }
 
 static int take_keys(struct interact_task *self, const char **why)
 {
-    int error = msg_api_snapshot_decode(self->request.argument, count_key, &self->entry_count);
+    int error = msg_api_snapshot_read_request_each_keys(self->request.get.encoded, count_key,
+                                                        &self->entry_count);
     if (error != 0) {
         *why = "'get' needs keys of 1 to 4,096 bytes";
         return error == ERR_TOO_LARGE ? SKV_TOO_LARGE : SKV_INVALID;
@@ -308,51 +317,60 @@ static int take_keys(struct interact_task *self, const char **why)
         return SKV_BUSY;
     }
     self->results = mem_calloc(self->entry_count + 1, sizeof(*self->results));
-    return msg_api_snapshot_decode(self->request.argument, take_key, self) == 0 ? SKV_OK
-                                                                                : SKV_INVALID;
+    return msg_api_snapshot_read_request_each_keys(self->request.get.encoded, take_key, self) == 0
+               ? SKV_OK
+               : SKV_INVALID;
 }
 
 static int take_action(struct interact_task *self, const char **why)
 {
-    struct msg_api_scan scan;
-    switch (self->request.action) {
-    case MSG_API_TX_GET:
+    switch (self->request.action_case) {
+    case MSG_API_INTERACT_REQUEST_GET_FIELD:
         return take_keys(self, why);
-    case MSG_API_TX_SCAN:
-        if (msg_api_scan_decode(self->request.argument, &scan) != 0) {
-            *why = "'scan' is not a valid ScanRequest";
-            return SKV_INVALID;
-        }
-        self->scan = api_scan_options(&scan);
+    case MSG_API_INTERACT_REQUEST_SCAN_FIELD:
+        self->scan = api_scan_options(&self->request.scan);
         break;
-    case MSG_API_TX_COMMIT:
-    case MSG_API_TX_RESOLVE:
+    case MSG_API_INTERACT_REQUEST_COMMIT_FIELD:
+    case MSG_API_INTERACT_REQUEST_RESOLVE_FIELD:
         return rpc_stream_set_in_doubt(self->task.stream, true) ? SKV_OK : SKV_CANCELED;
-    case MSG_API_TX_NONE:
-    case MSG_API_TX_FINISH:
+    default:
         break;
     }
     return SKV_OK;
 }
 
+static int count_step(void *count, const struct api_request *step)
+{
+    (void)step;
+    return ++*(uint32_t *)count > MSG_API_STEPS_MAX ? ERR_TOO_LARGE : 0;
+}
+
+static bool has_false_action(const struct msg_api_interact_request *request)
+{
+    return (request->action_case == MSG_API_INTERACT_REQUEST_FINISH_FIELD && !request->finish) ||
+           (request->action_case == MSG_API_INTERACT_REQUEST_COMMIT_FIELD && !request->commit);
+}
+
 static int take_request(struct interact_task *self, struct bytes message, uint64_t now_ns,
                         const char **why)
 {
-    int error = msg_api_interact_decode(message, &self->request);
+    uint32_t step_count = 0;
+    int error = msg_api_interact_request_decode(message, &self->request);
+    error = error != 0 ? error : api_requests_of_interact(message, count_step, &step_count);
     if (error == ERR_TOO_LARGE) {
         *why = "the request has more than 131072 conditions and mutations; send several requests";
         return SKV_TOO_LARGE;
     }
-    if (error != 0) {
+    if (error != 0 || has_false_action(&self->request)) {
         *why = "the request is not a valid InteractRequest, or its 'finish' or 'commit' is false";
         return SKV_INVALID;
     }
-    int code = check_order(self, why);
+    int code = check_order(self, step_count, why);
     if (code == SKV_OK && self->tx == NULL) {
         code = open_transaction(self, now_ns, why);
     }
     if (code == SKV_OK) {
-        code = msg_api_interact_steps(message, add_step, &(struct step_target){self->tx, why});
+        code = api_requests_of_interact(message, add_step, &(struct step_target){self->tx, why});
     }
     return code != SKV_OK ? code : take_action(self, why);
 }
@@ -411,7 +429,8 @@ const struct task_kind API_INTERACT_TASK = {
 
 bool api_interact_is_resolve(struct bytes message)
 {
-    struct msg_api_interact request = {0};
-    return message.size <= RESOLVE_BYTES_MAX && msg_api_interact_decode(message, &request) == 0 &&
-           request.action == MSG_API_TX_RESOLVE;
+    struct msg_api_interact_request request = {0};
+    return message.size <= RESOLVE_BYTES_MAX &&
+           msg_api_interact_request_decode(message, &request) == 0 &&
+           request.action_case == MSG_API_INTERACT_REQUEST_RESOLVE_FIELD;
 }

@@ -2,7 +2,7 @@
 #include "base/min_max.h"
 #include "client/embedded.h"
 #include "client/scan/scan_pages.h"
-#include "proto/messages/messages_api_streams.h"
+#include "proto/generated/shardkv_api.h"
 #include "server/api/streams/task.h"
 
 enum {
@@ -67,7 +67,7 @@ static uint64_t grow_pages(struct scan_task *self, uint64_t now_ns)
     return task_await_capacity(&self->task, API_MEMORY_TEXT, now_ns);
 }
 
-struct skv_scan_options api_scan_options(const struct msg_api_scan *request)
+struct skv_scan_options api_scan_options(const struct msg_api_scan_request *request)
 {
     return (struct skv_scan_options){
         .size = sizeof(struct skv_scan_options),
@@ -91,8 +91,8 @@ struct skv_scan_options api_scan_options(const struct msg_api_scan *request)
 static uint64_t open_scan(struct scan_task *self, uint64_t now_ns)
 {
     struct task *task = &self->task;
-    struct msg_api_scan request;
-    if (msg_api_scan_decode(task->request, &request) != 0) {
+    struct msg_api_scan_request request;
+    if (msg_api_scan_request_decode(task->request, &request) != 0) {
         return task_fail(task, SKV_INVALID, "the request is not a valid ScanRequest");
     }
     if (!task_take_slot(task, request.consistent ? SLOT_CONSISTENT_SCAN : SLOT_SCAN)) {
@@ -131,7 +131,7 @@ static void add_row(struct scan_task *self, const struct skv_row *row)
                                         .version = row->version,
                                         .ttl_ms = row->ttl_ms};
     task_size_response(&self->task, 2 * row->key_size + row->value_size);
-    msg_api_add_entry(&entry, &self->task.response);
+    msg_api_scan_response_add_entries(&entry, &self->task.response);
     size_t size = 0;
     const void *cursor = skv_scan_cursor(self->scan, &size);
     buf_clear(&self->cursor);
@@ -159,7 +159,10 @@ static uint64_t step(struct task *task, uint64_t now_ns)
         row->code == SKV_NOT_FOUND || (self->limit != 0 && self->row_count == self->limit);
     if (response->size > 0) {
         bool unchanged = !self->is_resumed && skv_scan_changed(self->scan) == 0;
-        msg_api_scan_finish(buf_view(&self->cursor), unchanged, response);
+        msg_api_scan_response_encode(
+            &(struct msg_api_scan_response){.cursor = buf_view(&self->cursor),
+                                            .unchanged = unchanged},
+            response);
         self->held = row->code == SKV_OK ? row : NULL;
         task->give_up_ns = 0;
     }

@@ -4,8 +4,8 @@
 #include "base/containers/array.h"
 #include "base/min_max.h"
 #include "client/snapshot/key_view.h"
-#include "proto/messages/messages_api_streams.h"
-#include "proto/messages/messages_snapshot.h"
+#include "proto/generated/shardkv_api.h"
+#include "proto/messages/messages.h"
 #include "server/api/streams/task.h"
 
 #include <stdlib.h>
@@ -44,17 +44,17 @@ struct snapshot_task {
 
 /* ---- the request ---- */
 
-static int count_key(void *context, struct bytes key)
+static int count_key(void *context, const struct bytes *key)
 {
     struct snapshot_task *self = context;
-    bool valid = key.size > 0 && key.size <= SKV_KEY_BYTES_MAX;
+    bool valid = key->size > 0 && key->size <= SKV_KEY_BYTES_MAX;
     return valid && ++self->key_count <= SNAPSHOT_KEYS_MAX ? 0 : ERR_INVALID;
 }
 
-static int take_key(void *context, struct bytes key)
+static int take_key(void *context, const struct bytes *key)
 {
     struct snapshot_task *self = context;
-    ARRAY_PUSH(&self->keys, (struct skv_key){.key = key.data, .size = key.size});
+    ARRAY_PUSH(&self->keys, (struct skv_key){.key = key->data, .size = key->size});
     return 0;
 }
 
@@ -62,7 +62,8 @@ static int take_key(void *context, struct bytes key)
 static uint64_t admit(struct snapshot_task *self, uint64_t now_ns)
 {
     struct task *task = &self->task;
-    if (!self->counted && msg_api_snapshot_decode(task->request, count_key, self) != 0) {
+    if (!self->counted &&
+        msg_api_snapshot_read_request_each_keys(task->request, count_key, self) != 0) {
         return task_fail(
             task, SKV_INVALID,
             "expected a SnapshotReadRequest with at most 4,194,304 keys of 1 to 4,096 bytes");
@@ -88,7 +89,7 @@ static uint64_t admit(struct snapshot_task *self, uint64_t now_ns)
     }
     uint64_t share = budget_available(budget_client_memory(), task->account) / VALUES_DIVISOR;
     self->values_bytes = min_of(max_of(share, VALUES_BYTES_MIN), VALUES_BYTES_MAX);
-    if (msg_api_snapshot_decode(task->request, take_key, self) != 0) {
+    if (msg_api_snapshot_read_request_each_keys(task->request, take_key, self) != 0) {
         return task_fail(task, SKV_INVALID, NULL);
     }
     self->admitted = true;
@@ -124,7 +125,7 @@ static void add_entry(struct snapshot_task *self, size_t index, struct key_view_
     const struct skv_key *key = &self->keys.items[index];
     const struct msg_api_entry entry = {
         .key = bytes_of(key->key, key->size), .value = row.value, .version = row.version};
-    msg_api_add_entry(&entry, &self->task.response);
+    msg_api_snapshot_read_response_add_entries(&entry, &self->task.response);
 }
 
 /* ---- SnapshotRead ---- */

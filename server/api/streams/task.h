@@ -10,7 +10,7 @@
 
 #include "base/limits/fair_queue.h"
 #include "base/rpc/service.h"
-#include "proto/messages/messages_api_streams.h"
+#include "proto/generated/shardkv_api.h"
 #include "server/api/streams/streams.h"
 
 #include <stdatomic.h>
@@ -117,7 +117,7 @@ void task_size_response(struct task *task, size_t payload_bytes);
 uint64_t task_await_capacity(struct task *task, const char *text, uint64_t now_ns);
 
 struct api_clients *api_streams_clients(const struct api_streams *streams);
-struct skv_scan_options api_scan_options(const struct msg_api_scan *request);
+struct skv_scan_options api_scan_options(const struct msg_api_scan_request *request);
 bool api_interact_is_resolve(struct bytes message); /* quick for a message of any size */
 
 /* The library expects NULL for an option that is not set. */

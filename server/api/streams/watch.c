@@ -2,7 +2,7 @@
 #include "base/backoff.h"
 #include "client/watch/watch_memory.h"
 #include "client/watch/watch_polling.h"
-#include "proto/messages/messages_api_streams.h"
+#include "proto/generated/shardkv_api.h"
 #include "proto/ranges/shard_map.h"
 #include "server/api/streams/task.h"
 
@@ -40,8 +40,8 @@ static bool reserve(void *context, uint64_t bytes)
 static uint64_t open_watch(struct watch_task *self)
 {
     struct task *task = &self->task;
-    struct msg_api_watch request;
-    if (msg_api_watch_decode(task->request, &request) != 0) {
+    struct msg_api_watch_request request;
+    if (msg_api_watch_request_decode(task->request, &request) != 0) {
         return task_fail(task, SKV_INVALID, "the request is not a valid WatchRequest");
     }
     struct bytes token = self->established ? buf_view(&self->token) : request.resume_token;
@@ -75,12 +75,16 @@ static struct bytes current_token(struct watch_task *self)
     return bytes_of(token, size);
 }
 
-static uint64_t respond(struct watch_task *self, enum msg_api_watch_type type, uint64_t now_ns)
+static uint64_t respond(struct watch_task *self, enum msg_api_watch_response_type type,
+                        uint64_t now_ns)
 {
     buf_clear(&self->token);
     buf_append_bytes(&self->token, current_token(self));
-    msg_api_watch_finish(type, buf_view(&self->token), type == MSG_API_OUTAGE ? OUTAGE_TEXT : "",
-                         &self->task.response);
+    const struct msg_api_watch_response response = {
+        .type = type,
+        .resume_token = buf_view(&self->token),
+        .message = bytes_of_string(type == MSG_API_WATCH_RESPONSE_OUTAGE ? OUTAGE_TEXT : "")};
+    msg_api_watch_response_encode(&response, &self->task.response);
     self->refresh_ns = now_ns + TOKEN_REFRESH_NS;
     return TASK_AGAIN;
 }
@@ -94,7 +98,7 @@ static uint64_t establish(struct watch_task *self, uint64_t now_ns)
     if (code == SKV_OK ||
         (code == SKV_UNAVAILABLE && self->resumed && skv_watch_outage_ms(self->watch) > 0)) {
         self->established = true;
-        return respond(self, MSG_API_ESTABLISHED, now_ns);
+        return respond(self, MSG_API_WATCH_RESPONSE_ESTABLISHED, now_ns);
     }
     if (code != SKV_UNAVAILABLE || !task_may_wait(task, code, now_ns)) {
         return task_fail(task, code, code == SKV_UNAVAILABLE ? OUTAGE_TEXT : why);
@@ -110,13 +114,13 @@ static void add_changes(struct watch_task *self, const struct skv_change *change
     task_size_response(&self->task, change->key_size + change->value_size + 2 * self->token.size);
     for (;; change = skv_watch_next(self->watch, 0)) {
         const struct msg_api_event event = {
-            .type = (uint32_t)change->kind,
-            .entry = {.key = bytes_of(change->key, change->key_size),
-                      .value = bytes_of(change->value, change->value_size),
-                      .version = change->version,
-                      .ttl_ms = change->ttl_ms},
+            .type = (enum msg_api_event_type)change->kind, /* they have the same numbers */
+            .key = bytes_of(change->key, change->key_size),
+            .value = bytes_of(change->value, change->value_size),
+            .version = change->version,
+            .ttl_ms = change->ttl_ms,
             .time_ms = change->time_ms};
-        msg_api_add_event(&event, response);
+        msg_api_watch_response_add_events(&event, response);
         size_t next_bytes = watch_next_bytes(self->watch);
         if (next_bytes == 0 || response->size + next_bytes > TASK_RESPONSE_BYTES) {
             return;
@@ -138,16 +142,19 @@ static uint64_t step(struct task *task, uint64_t now_ns)
                               watch_connection_state(self->watch, why, sizeof(why)) == SKV_OK
                         : skv_watch_outage_ms(self->watch) > 0) {
         self->in_outage = !self->in_outage;
-        return respond(self, self->in_outage ? MSG_API_OUTAGE : MSG_API_RECOVERED, now_ns);
+        return respond(self,
+                       self->in_outage ? MSG_API_WATCH_RESPONSE_OUTAGE
+                                       : MSG_API_WATCH_RESPONSE_RECOVERED,
+                       now_ns);
     }
     const struct skv_change *change = skv_watch_next(self->watch, 0);
     if (change->outcome == SKV_DONE && change->kind == SKV_CHANGE_LOST) {
-        return respond(self, MSG_API_LOST, now_ns);
+        return respond(self, MSG_API_WATCH_RESPONSE_LOST, now_ns);
     }
     if (change->outcome == SKV_DONE) {
         add_changes(self, change);
         watch_adjust_memory(self->watch);
-        return respond(self, MSG_API_CHANGES, now_ns);
+        return respond(self, MSG_API_WATCH_RESPONSE_CHANGES, now_ns);
     }
     if (change->code == SKV_DENIED) {
         (void)watch_connection_state(self->watch, why, sizeof(why));
@@ -156,7 +163,7 @@ static uint64_t step(struct task *task, uint64_t now_ns)
     watch_adjust_memory(self->watch);
     if (now_ns >= self->refresh_ns) {
         if (!bytes_equal(current_token(self), buf_view(&self->token))) {
-            return respond(self, MSG_API_CHANGES, now_ns);
+            return respond(self, MSG_API_WATCH_RESPONSE_CHANGES, now_ns);
         }
         self->refresh_ns = now_ns + TOKEN_REFRESH_NS;
     }

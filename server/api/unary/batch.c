@@ -55,18 +55,18 @@ static const char *reserve_value(struct batch *batch, size_t bytes)
     return why;
 }
 
-static void record(struct api_operation *operation, struct msg_api_result *result,
+static void record(struct api_operation *operation, struct msg_api_operation_result *result,
                    const struct rpc_status *failure)
 {
     struct batch *batch = (struct batch *)operation->call;
     if (failure == NULL) {
-        result->outcome = MSG_API_EXECUTED;
+        result->outcome = MSG_API_OUTCOME_EXECUTED;
     } else {
         result->status = failure->code;
         result->code = (uint32_t)-failure->error;
         result->message = bytes_of_string(failure->text);
     }
-    msg_api_result_encode(result, &((struct item *)operation)->result);
+    msg_api_batch_response_add_results(result, &((struct item *)operation)->result);
     atomic_fetch_add(&batch->gets_completed, operation->request.kind == MSG_API_GET);
     atomic_fetch_add(&batch->completed, 1);
 }
@@ -75,7 +75,8 @@ static void refuse_get(struct api_operation *operation, const char *why)
 {
     struct rpc_status status;
     api_status_of(SKV_BUSY, SKV_NOT_DONE, why, &status);
-    record(operation, &(struct msg_api_result){.outcome = MSG_API_NOT_EXECUTED}, &status);
+    record(operation, &(struct msg_api_operation_result){.outcome = MSG_API_OUTCOME_NOT_EXECUTED},
+           &status);
 }
 
 static void fill_window(struct batch *batch)
@@ -113,7 +114,7 @@ static void advance(struct batch *batch)
     } while (atomic_fetch_sub(&batch->advance_requests, 1) > 1);
 }
 
-static void completed(struct api_operation *operation, struct msg_api_result *result,
+static void completed(struct api_operation *operation, struct msg_api_operation_result *result,
                       struct rpc_status *failure)
 {
     struct batch *batch = (struct batch *)operation->call;
@@ -132,13 +133,13 @@ static void answer(struct api_call *call)
     struct buf reply = {0};
     (void)buf_reserve(&reply, batch->values_bytes + (size_t)batch->count * RESULT_TYPICAL_BYTES);
     for (uint32_t i = 0; i < batch->count; i++) {
-        msg_api_batch_add_result(buf_view(&batch->items[i].result), &reply);
+        buf_append_bytes(&reply, buf_view(&batch->items[i].result));
         buf_deinit(&batch->items[i].result);
     }
     api_compression_reply(call->unary->compression, call->rpc, &reply);
 }
 
-static void run(struct batch *batch, const struct msg_api_operations *operations)
+static void run(struct batch *batch, const struct api_requests *operations)
 {
     batch->call.finish = answer;
     batch->count = operations->count;
@@ -153,8 +154,8 @@ static void run(struct batch *batch, const struct msg_api_operations *operations
 
 void api_unary_batch(void *context, struct rpc_call *rpc, struct bytes request, struct blob *owner)
 {
-    struct msg_api_operations operations;
-    int error = msg_api_batch_decode(request, &operations);
+    struct api_requests operations;
+    int error = api_requests_of_batch(request, &operations);
     if (error != 0) {
         rpc_call_fail(rpc, error,
                       error == ERR_TOO_LARGE ? "the batch has more than 4096 operations; split it"

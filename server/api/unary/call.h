@@ -44,14 +44,14 @@ void api_call_status(struct api_call *call, const struct skv_result *result,
 /* ---- operation.c ---- */
 
 /* These return SKV_OK, or a code with the reason, in static storage, in *why. */
-int api_operation_check(const struct msg_api_operation *operation, const char **why) MUST_USE;
+int api_operation_check(const struct api_request *operation, const char **why) MUST_USE;
 int api_request_id_check(struct bytes request_id, const char **why) MUST_USE;
 
 struct api_operation {
     struct api_call *call;
-    struct msg_api_operation request;
+    struct api_request request;
     /* `failure` is NULL after a success. Both are valid until the callback returns. */
-    void (*done)(struct api_operation *operation, struct msg_api_result *result,
+    void (*done)(struct api_operation *operation, struct msg_api_operation_result *result,
                  struct rpc_status *failure);
 };
 /* Checks and starts the request, as api_call_start does. Holds a reference to the call meanwhile. */
@@ -64,7 +64,7 @@ struct api_decimal {
     char text[sizeof("-9223372036854775808")];
 };
 /* Converts a condition or mutation. Returns as api_operation_check. `out` may point into `delta`. */
-int api_step_make(const struct msg_api_operation *operation, struct api_decimal *delta,
+int api_step_make(const struct api_request *operation, struct api_decimal *delta,
                   struct txn_step *out, const char **why) MUST_USE;
 
 /* ---- legacy_get.c ---- */

@@ -24,7 +24,7 @@ int api_request_id_check(struct bytes request_id, const char **why)
     return SKV_OK;
 }
 
-int api_operation_check(const struct msg_api_operation *operation, const char **why)
+int api_operation_check(const struct api_request *operation, const char **why)
 {
     int code = SKV_INVALID;
     if (operation->kind == MSG_API_NONE) {
@@ -50,8 +50,9 @@ int api_operation_check(const struct msg_api_operation *operation, const char **
 static void report_failure(struct api_operation *operation, const struct skv_result *result)
 {
     struct rpc_status status;
-    struct msg_api_result reply = {
-        .outcome = result->outcome == SKV_UNKNOWN ? MSG_API_UNKNOWN : MSG_API_NOT_EXECUTED};
+    struct msg_api_operation_result reply = {.outcome = result->outcome == SKV_UNKNOWN
+                                                            ? MSG_API_OUTCOME_UNKNOWN
+                                                            : MSG_API_OUTCOME_NOT_EXECUTED};
     api_call_status(operation->call, result, &status);
     if (result->code == SKV_VERSION_MISMATCH) {
         reply.version = result->version;
@@ -62,7 +63,7 @@ static void report_failure(struct api_operation *operation, const struct skv_res
 
 static void report_success(struct api_operation *operation, const struct skv_result *result)
 {
-    struct msg_api_result reply = {.version = result->version};
+    struct msg_api_operation_result reply = {.version = result->version};
     if (operation->request.max_staleness_ms != 0) {
         reply.value = bytes_of(result->value, result->value_size);
     } else if (operation->request.kind == MSG_API_GET) {
@@ -70,7 +71,7 @@ static void report_success(struct api_operation *operation, const struct skv_res
         reply.value.data = result->value;
         reply.ttl_ms = ttl_ms > 0 ? (uint64_t)ttl_ms : 0;
     } else if (operation->request.kind == MSG_API_INCREMENT) {
-        reply = (struct msg_api_result){.counter = skv_result_counter(result)};
+        reply = (struct msg_api_operation_result){.counter = skv_result_counter(result)};
     }
     if (operation->request.omit_value) {
         reply.value = BYTES_EMPTY;
@@ -101,13 +102,14 @@ static void get_completed(void *context, const struct skv_result *result)
 
 void api_operation_start(struct api_operation *operation)
 {
-    const struct msg_api_operation *request = &operation->request;
+    const struct api_request *request = &operation->request;
     const char *why = NULL;
     int code = api_operation_check(request, &why);
     if (code != SKV_OK) {
         struct rpc_status status;
         api_status_of(code, SKV_NOT_DONE, why, &status);
-        operation->done(operation, &(struct msg_api_result){.outcome = MSG_API_NOT_EXECUTED},
+        operation->done(operation,
+                        &(struct msg_api_operation_result){.outcome = MSG_API_OUTCOME_NOT_EXECUTED},
                         &status);
         return;
     }

@@ -42,7 +42,7 @@ static void flush_replies(void *context)
 }
 
 /* One message from a leader completes many calls, so the replies of a turn share TCP segments. */
-static void answer(struct api_operation *operation, struct msg_api_result *result,
+static void answer(struct api_operation *operation, struct msg_api_operation_result *result,
                    struct rpc_status *failure)
 {
     struct api_call *call = operation->call;
@@ -53,7 +53,7 @@ static void answer(struct api_operation *operation, struct msg_api_result *resul
     } else if (operation->request.kind != MSG_API_GET ||
                has_reply_space(operation, result->value.size)) {
         struct buf reply = {0};
-        msg_api_result_encode(result, &reply);
+        msg_api_operation_result_encode(result, &reply);
         api_compression_reply(call->unary->compression, call->rpc, &reply);
     }
     server_writes_coalesce(false);
@@ -62,8 +62,8 @@ static void answer(struct api_operation *operation, struct msg_api_result *resul
 void api_unary_single(void *context, struct rpc_call *rpc, struct bytes request, struct blob *owner)
 {
     const struct api_single_method *method = context;
-    struct msg_api_operation decoded;
-    int error = msg_api_operation_decode(request, method->kind, &decoded);
+    struct api_request decoded;
+    int error = api_request_decode(request, method->kind, &decoded);
     if (error != 0) {
         rpc_call_fail(rpc, error, err_text(error));
         return;

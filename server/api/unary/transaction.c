@@ -27,7 +27,7 @@ static void blame_step(struct rpc_status *status, uint64_t index)
     api_status_add_number(status, "shardkv-failed-step", index);
 }
 
-int api_step_make(const struct msg_api_operation *operation, struct api_decimal *delta,
+int api_step_make(const struct api_request *operation, struct api_decimal *delta,
                   struct txn_step *out, const char **why)
 {
     int code = api_operation_check(operation, why);
@@ -59,7 +59,7 @@ int api_step_make(const struct msg_api_operation *operation, struct api_decimal 
     return SKV_OK;
 }
 
-static bool pack_steps(const struct msg_api_operations *operations, struct buf *packed,
+static bool pack_steps(const struct api_requests *operations, struct buf *packed,
                        struct rpc_status *failure)
 {
     struct txn_step *steps = mem_calloc(operations->count, sizeof(*steps));
@@ -81,9 +81,9 @@ static bool pack_steps(const struct msg_api_operations *operations, struct buf *
     return code == SKV_OK;
 }
 
-static bool decode(struct bytes request, struct msg_api_operations *out, struct rpc_status *failure)
+static bool decode(struct bytes request, struct api_requests *out, struct rpc_status *failure)
 {
-    int error = msg_api_transaction_decode(request, out);
+    int error = api_requests_of_transaction(request, out);
     const char *why = err_text(error);
     if (error == ERR_TOO_LARGE) {
         why = "the transaction has more than 131072 conditions and mutations";
@@ -120,7 +120,8 @@ static void completed(void *context, const struct skv_result *result)
     struct api_call *call = context;
     if (result->code == SKV_OK) {
         struct buf reply = {0};
-        msg_api_result_encode(&(struct msg_api_result){.version = result->version}, &reply);
+        msg_api_operation_result_encode(
+            &(struct msg_api_operation_result){.version = result->version}, &reply);
         rpc_call_reply(call->rpc, &reply);
     } else {
         fail(call, result);
@@ -131,7 +132,7 @@ static void completed(void *context, const struct skv_result *result)
 void api_unary_transaction(void *context, struct rpc_call *rpc, struct bytes request,
                            struct blob *owner)
 {
-    struct msg_api_operations operations;
+    struct api_requests operations;
     struct buf packed = {0};
     struct rpc_status failure;
     struct api_call *call = NULL;

@@ -2,7 +2,7 @@
 #ifndef API_UNARY_UNARY_H
 #define API_UNARY_UNARY_H
 
-#include "proto/messages/messages_api.h"
+#include "proto/messages/api_request.h"
 #include "server/api/clients.h"
 #include "server/api/compression.h"
 

@@ -2,7 +2,7 @@
 #ifndef SHARDKV_MACHINE_READ_BARRIER_SCOPE_H
 #define SHARDKV_MACHINE_READ_BARRIER_SCOPE_H
 
-#include "proto/messages/messages_snapshot.h"
+#include "proto/messages/messages.h"
 #include "shardkv/machine/kv_table.h"
 
 /* ERR_SHARD_RANGE, ERR_UNSUPPORTED: as shard_map_check. ERR_BUSY: keys are fenced. ERR_WRONG_GROUP,

@@ -28,7 +28,7 @@
 #define SHARDKV_MACHINE_KV_BARRIER_H
 
 #include "proto/command.h"
-#include "proto/messages/messages_snapshot.h"
+#include "proto/messages/messages.h"
 #include "shardkv/machine/kv_machine.h"
 
 /* The three limits omit the other user who holds the most (user_usage.h). */

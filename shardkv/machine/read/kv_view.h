@@ -3,7 +3,7 @@
 #ifndef SHARDKV_MACHINE_KV_VIEW_H
 #define SHARDKV_MACHINE_KV_VIEW_H
 
-#include "proto/messages/messages_snapshot.h"
+#include "proto/messages/messages.h"
 #include "shardkv/machine/kv_machine.h"
 
 enum { KV_VIEW_PAGE_BYTES = 1024 * 1024 }; /* a larger value is a page of its own */

@@ -3,7 +3,7 @@
 #ifndef SHARDKV_SERVICE_SPACE_RECLAIMER_H
 #define SHARDKV_SERVICE_SPACE_RECLAIMER_H
 
-#include "proto/messages/messages_compact.h"
+#include "proto/messages/messages.h"
 #include "raft/runtime/node.h"
 #include "shardkv/machine/kv_machine.h"
 

@@ -4,7 +4,7 @@
  * correct if the leader has been replaced. Any thread. */
 #include "shardkv/service/service_internal.h"
 
-#include "proto/messages/messages_clock.h"
+#include "proto/messages/messages.h"
 #include "proto/methods.h"
 
 #include <stdlib.h>

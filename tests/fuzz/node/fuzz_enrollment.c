@@ -48,7 +48,7 @@ int __wrap_controller_client_call(struct controller_client *client, const char *
     (void)done;
     (void)context;
     struct msg_json_request message;
-    int error = msg_json_request_decode(buf_view(request), &message);
+    int error = msg_json_request_decode_up_to(buf_view(request), JSON_REQUEST_BYTES_MAX, &message);
     ASSERT(error == 0);
     ASSERT(strcmp(method, METHOD_CONTROLLER_ENROLL) == 0);
     ASSERT(bytes_equal(message.json, forwarded_json));
@@ -108,7 +108,7 @@ int __wrap_controller_client_call_wait(struct controller_client *client, const c
     (void)text_size;
     struct msg_json_request message;
     uint8_t mac[JOIN_MAC_BYTES];
-    int error = msg_json_request_decode(buf_view(request), &message);
+    int error = msg_json_request_decode_up_to(buf_view(request), JSON_REQUEST_BYTES_MAX, &message);
     ASSERT(error == 0);
     /* The wrong MAC is that of a request, as if an attacker had reflected one. */
     join_mac(&json_host_key, next_response.is_signed ? message.mac : BYTES_EMPTY,

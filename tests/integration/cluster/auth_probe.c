@@ -10,15 +10,14 @@
  * members either. With "pause", it connects, prints a line, and waits until standard input is closed.
  * Exits with 0 when all is as it should be. */
 #include "base/clock.h"
+#include "base/rpc/rpc.h"
 #include "base/vfs/vfs.h"
 #include "cluster/policy/roles.h"
 #include "proto/command.h"
 #include "proto/messages/messages.h"
-#include "proto/messages/messages_snapshot.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
 #include "proto/transaction.h"
-#include "base/rpc/rpc.h"
 #include <semaphore.h>
 #include <stdio.h>
 #include <stdlib.h>

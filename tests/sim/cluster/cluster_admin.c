@@ -6,7 +6,6 @@
 #include "client/controller/controller_client.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
-#include "proto/ranges/messages_ranges.h"
 #include "proto/shard_hash.h"
 #include "raft/runtime/node.h"
 #include "sim/cluster/ranges/churn.h"

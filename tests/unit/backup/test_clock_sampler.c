@@ -8,7 +8,7 @@
 #include "backup/write/clock_sampler.h"
 #include "client/controller/controller_client.h"
 #include "client/embedded.h"
-#include "proto/messages/messages_clock.h"
+#include "proto/messages/messages.h"
 
 enum { FAST_US = 200, SLOW_US = 150 * 1000, ALWAYS = 1000 };
 

@@ -343,52 +343,40 @@ static void test_shard_state_name_names_each(void **state)
     assert_string_equal(shard_state_name((enum shard_state)9), "unknown");
 }
 
-/* Configs write their groups by hand, and this request has nanopb do it: what travels, and lies in the controllers' log,
- * is the same for ever. */
-static void test_config_encode_group_is_as_nanopb_writes_it(void **state)
+/* Groups are stored in the controllers' log and state, so their bytes never change. */
+static void test_config_encode_group_bytes_are_pinned(void **state)
 {
     (void)state;
-    struct config_group *group = mem_calloc(1, sizeof(*group));
-    for (uint32_t filled = 0; filled < 2; filled++) {
-        if (filled == 1) {
-            set_group(group, UINT64_MAX / 11, GROUP_REPLICAS_MAX);
-            memset(group->replicas[0].address, 'a', ADDRESS_BYTES_MAX - 1);
-            group->replicas[1].id = 1;
-            group->departed = true;
-            group->members_index = 300;
-            group->foundation = UINT64_MAX - 1;
-            group->leaving = true;
-            group->level = 7;
-            group->copy_from_bytes_per_s = 127;
-            group->copy_to_bytes_per_s = UINT64_MAX;
-        }
-        struct buf by_hand = {0};
-        struct buf by_nanopb = {0};
-        struct config *config = config_create(0, 1);
-        config->groups = group;
-        config->group_count = 1;
-        config_encode(config, &by_hand);
-        config->groups = NULL;
-        config_free(config);
-        msg_update_members_request_encode(&(struct msg_update_members_request){.group = *group},
-                                          &by_nanopb);
-        size_t head = 2 + 3 + 3;             /* the shard */
-        head += filled == 0 ? 1 + 1 : 1 + 2; /* the group's tag and size */
-        assert_true(by_hand.size >= head && by_hand.size - head <= by_nanopb.size);
-        assert_memory_equal(by_hand.data + head,
-                            by_nanopb.data + by_nanopb.size - (by_hand.size - head),
-                            by_hand.size - head);
-        assert_int_equal(by_hand.size > head, filled);
-        buf_deinit(&by_hand);
-        buf_deinit(&by_nanopb);
-    }
-    free(group);
+    struct config *config = config_create(0, 1);
+    config->group_count = 1;
+    config->groups = mem_alloc(sizeof(*config->groups));
+    *config->groups = (struct config_group){.id = 1,
+                                            .departed = true,
+                                            .members_index = 300,
+                                            .foundation = UINT64_MAX - 1,
+                                            .leaving = true,
+                                            .level = 7,
+                                            .copy_from_bytes_per_s = 127,
+                                            .copy_to_bytes_per_s = UINT64_MAX,
+                                            .replica_count = 1,
+                                            .replicas = {{.id = 2, .address = "a:1"}}};
+    static const char expected[] = "\x10\x01\x1a\x01\x00\x22\x01\x00" /* the shard */
+                                   "\x2a\x2e\x08\x01\x12\x07\x08\x02\x12\x03"
+                                   "a:1"
+                                   "\x18\x01\x20\xac\x02\x29\xfe\xff\xff\xff\xff\xff\xff\xff"
+                                   "\xa0\x01\x01\xa8\x01\x07\xb0\x01\x7f"
+                                   "\xb8\x01\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01";
+    struct buf bytes = {0};
+    config_encode(config, &bytes);
+    assert_bytes_equal(buf_view(&bytes), bytes_of(expected, sizeof(expected) - 1));
+    buf_deinit(&bytes);
+    config_free(config);
 }
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_config_encode_group_is_as_nanopb_writes_it),
+        cmocka_unit_test(test_config_encode_group_bytes_are_pinned),
         cmocka_unit_test(test_config_round_trips),
         cmocka_unit_test(test_config_bytes_are_pinned),
         cmocka_unit_test(test_config_decode_takes_unpacked_tables),

@@ -2,7 +2,7 @@
 #include "support/base_test.h"
 
 #include "proto/descriptors.h"
-#include "proto/messages/messages_standard.h"
+#include "proto/generated/reflection.h"
 
 static struct bytes text(const char *words)
 {
@@ -41,24 +41,24 @@ static void test_reflection_requests_are_told_apart(void **state)
     const struct {
         struct bytes bytes;
         int error;
-        enum reflection_kind kind;
+        uint32_t kind;
         const char *text;
     } requests[] = {
         {bytes_of("\x22\x01"
                   "a",
                   3),
-         0, REFLECTION_SYMBOL, "a"},
-        {bytes_of("\x3a\x00", 2), 0, REFLECTION_SERVICES, ""},
-        {bytes_of("\x2a\x00", 2), 0, REFLECTION_EXTENSION, ""},
-        {BYTES_EMPTY, 0, REFLECTION_NOTHING, ""},
-        {bytes_of("\xff\xff", 2), ERR_PROTOCOL, REFLECTION_NOTHING, ""},
+         0, MSG_REFLECTION_REQUEST_FILE_CONTAINING_SYMBOL_FIELD, "a"},
+        {bytes_of("\x3a\x00", 2), 0, MSG_REFLECTION_REQUEST_LIST_SERVICES_FIELD, ""},
+        {bytes_of("\x2a\x00", 2), 0, MSG_REFLECTION_REQUEST_FILE_CONTAINING_EXTENSION_FIELD, ""},
+        {BYTES_EMPTY, 0, 0, ""},
+        {bytes_of("\xff\xff", 2), ERR_PROTOCOL, 0, ""},
     };
     for (size_t i = 0; i < sizeof(requests) / sizeof(requests[0]); i++) {
         struct msg_reflection_request request = {0};
         assert_int_equal(msg_reflection_request_decode(requests[i].bytes, &request),
                          requests[i].error);
-        assert_int_equal(request.kind, requests[i].kind);
-        assert_true(bytes_equal(request.text, text(requests[i].text)));
+        assert_int_equal(request.message_request_case, requests[i].kind);
+        assert_true(bytes_equal(request.file_containing_symbol, text(requests[i].text)));
     }
 }
 

@@ -656,7 +656,7 @@ static void test_watch_response_with_a_bad_config_is_refused_and_leaks_nothing(v
     assert_null(response.config);
 }
 
-/* Rows in their usual form are read without nanopb, and other clients' encoders may choose another. */
+/* Other clients' encoders may order and pad the fields of a row differently. */
 static void test_scan_rows_of_any_form_are_the_same(void **state)
 {
     (void)state;

@@ -249,8 +249,8 @@ static void test_messages_random_bytes_are_refused_or_decoded(void **state)
     guarded_destroy(&guarded);
 }
 
-/* Every field of every message with every wire type it may not have: nanopb hands a callback a
- * scalar as bytes of its own stack, which must never come out as a view. */
+/* Every field of every message with every wire type it may not have: a number must never come out
+ * as a view. */
 static void test_messages_each_field_of_each_wire_type_gives_no_foreign_view(void **state)
 {
     (void)state;

@@ -3,7 +3,7 @@
 
 #include "base/clock.h"
 #include "base/limits/budget.h"
-#include "proto/messages/messages_grants.h"
+#include "proto/messages/messages.h"
 #include "shardctrler/handlers/grants.h"
 
 struct rpc_stream {
@@ -110,8 +110,10 @@ static const char *ask(size_t index, const char *names)
     static char states[STREAMS + 1];
     struct buf message = {0};
     for (; *names != '\0'; names++) { /* protobuf concatenates repeated fields */
-        msg_grant_request_encode(
-            &(struct msg_grant_request){1, {(uint8_t)*names}, bytes_of("n", 1)}, &message);
+        msg_grant_request_encode(&(struct msg_grant_request){.name_count = 1,
+                                                             .names = {(uint8_t)*names},
+                                                             .note = bytes_of("n", 1)},
+                                 &message);
     }
     streams[index].state = '-';
     grants_events.message(grants, &streams[index], buf_view(&message), NULL);

@@ -3,7 +3,7 @@
 #ifndef TESTS_SIM_CHURN_H
 #define TESTS_SIM_CHURN_H
 
-#include "proto/ranges/messages_ranges.h"
+#include "proto/messages/messages.h"
 #include "sim/cluster/cluster.h"
 
 enum churn_mode {

@@ -1,5 +1,5 @@
 /* Scenarios that exist only with ordered prefixes. All of them run under churn.h. Thread: one. */
-#include "proto/ranges/messages_ranges.h"
+#include "proto/messages/messages.h"
 #include "shardkv/machine/kv_machine.h"
 #include "sim/cluster/bank.h"
 #include "sim/cluster/ranges/churn.h"

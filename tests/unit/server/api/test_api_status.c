@@ -81,7 +81,7 @@ static void test_operation_beyond_a_limit_is_refused(void **state)
     const struct bytes value = bytes_of(data, (size_t)SKV_VALUE_BYTES_MAX);
     const struct {
         int code;
-        struct msg_api_operation operation;
+        struct api_request operation;
     } cases[] = {
         {SKV_OK,
          {.kind = MSG_API_PUT,

@@ -10,7 +10,6 @@
 #include "base/node/link.h"
 #include "proto/command.h"
 #include "proto/messages/messages.h"
-#include "proto/messages/messages_json.h"
 #include "proto/methods.h"
 #include "proto/ranges/scan/scan_parts.h"
 #include "server/auth/audit.h"

@@ -2,8 +2,8 @@
  * node_status below in the place of the real one. */
 #include "support/rpc/world.h"
 
+#include "proto/generated/health.h"
 #include "server/monitor/health.h"
-#include "proto/messages/messages_standard.h"
 
 #include <stdatomic.h>
 #include <stdlib.h>

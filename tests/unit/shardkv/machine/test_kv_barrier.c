@@ -641,7 +641,7 @@ static bool add_key(struct fixture *f, const char *key, uint32_t offset, uint32_
 {
     struct bytes bytes = KEY(key);
     const struct msg_snapshot_request request = {
-        .id = ID, .keys = {&bytes, 1, 1}, .key_offset = offset, .key_count = count};
+        .id = ID, .keys = {&bytes, 1}, .key_offset = offset, .key_count = count};
     bool conflict = false;
     assert_int_equal(kv_barrier_add_keys(f->machine, &request, call_of(f), &conflict), 0);
     f->request.key_count = count;
@@ -696,7 +696,7 @@ static void test_many_keys_beyond_their_memory_leave_room_for_others(void **stat
     struct fixture *f = *state;
     struct bytes key = KEY(f->read);
     struct msg_snapshot_request request = {
-        .id = ID, .keys = {&key, 1, 1}, .key_count = SNAPSHOT_KEYS_MAX};
+        .id = ID, .keys = {&key, 1}, .key_count = SNAPSHOT_KEYS_MAX};
     int error = 0;
     while (error == 0 && ++request.id < ID + 100) {
         error = kv_barrier_add_keys(f->machine, &request, call_of(f), &(bool){false});

@@ -429,7 +429,7 @@ static void test_every_step_respects_the_fence_and_the_prefix(void **state)
 static struct msg_snapshot_request request_for(uint64_t *shard)
 {
     struct msg_snapshot_request request = {
-        .header.map_version = map->version, .id = SNAPSHOT, .shards = {shard, 1, 1}};
+        .header.map_version = map->version, .id = SNAPSHOT, .shards = {shard, 1}};
     request.ranges_checksum = snapshot_ranges_checksum(map, &request);
     return request;
 }
@@ -504,8 +504,8 @@ static void test_view_keeps_its_map(void **state)
     struct bytes key = KEY("o7");
     const struct msg_snapshot_request request = {.header.map_version = map->version,
                                                  .moment = single.log.last_index,
-                                                 .keys = {&key, 1, 1},
-                                                 .known_versions = {&(uint64_t){0}, 1, 1}};
+                                                 .keys = {&key, 1},
+                                                 .known_versions = {&(uint64_t){0}, 1}};
     assert_int_equal(SPLIT(), 0);
     EXPECT(txn(STEPS(PUT("o7"))), 0);
     struct msg_snapshot_response response = {0};
