@@ -25,7 +25,7 @@ build=(binutils libc6-dev ninja-build pkg-config libgrpc-dev librocksdb-dev libn
     protobuf-compiler python3 python3-protobuf libjansson-dev libmicrohttpd-dev libxxhash-dev libzxcvbn-dev
     libcurl4-openssl-dev libssl-dev zlib1g-dev libbz2-dev liblzma-dev libzstd-dev liblz4-dev libunistring-dev patchelf
     libarchive-dev libexpat1-dev libseccomp-dev
-    libevent-dev liblua5.1-0-dev lua-cjson-dev lua-bitop-dev libhiredis-dev liblzf-dev libnghttp2-dev libhttp-parser-dev)
+    libevent-dev liblua5.1-0-dev lua-cjson-dev lua-bitop-dev libhiredis-dev liblzf-dev libnghttp2-dev node-llhttp)
 unit=(libcmocka-dev openssl)
 docs=(mkdocs mkdocs-material)
 # The upgrade tests build the last release, which needs the generator in the package nanopb.

@@ -4,8 +4,11 @@
 #include "gateway/etcd/transport/internal.h"
 
 #include <ctype.h>
-#include <http_parser.h>
+#include <llhttp.h>
 #include <stdio.h>
+
+/* llhttp has no limit on the headers, the trailers or the line before a chunk. */
+enum { FRAMING_BYTES_MAX = 80 * 1024 };
 
 /* A path, a header's name or its value. The ones that matter are short, so the rest is dropped. */
 struct token {
@@ -14,12 +17,13 @@ struct token {
 };
 
 struct http1_session {
-    http_parser parser;
+    llhttp_t parser;
     struct etcd_connection *connection;
     struct etcd_call *call; /* or NULL */
     struct token path, name, value;
+    size_t framing_bytes; /* parsed since the last end of headers, body data or end of a request */
     uint32_t discarding_s;
-    bool in_request, in_body, has_value, expects_continue, keeps_alive;
+    bool in_request, in_body, expects_continue, keeps_alive;
 };
 
 static int extend(struct token *token, const char *data, size_t size)
@@ -37,62 +41,63 @@ static struct bytes take(struct token *token)
     return bytes;
 }
 
-static void end_header(struct http1_session *session)
+static int on_header_end(llhttp_t *parser)
 {
+    struct http1_session *session = parser->data;
     for (size_t i = 0; i < session->name.size; i++) {
         session->name.data[i] = (uint8_t)tolower(session->name.data[i]);
     }
     struct bytes name = take(&session->name);
-    session->expects_continue |= is_text(name, "expect");
-    session->has_value = false;
-    etcd_request__add_header(session->call, name, take(&session->value));
+    struct bytes value = take(&session->value);
+    if (!session->in_body) { /* trailers are ignored */
+        session->expects_continue |= is_text(name, "expect");
+        etcd_request__add_header(session->call, name, value);
+    }
+    return 0;
 }
 
-static int on_begin(http_parser *parser)
+static int on_begin(llhttp_t *parser)
 {
     struct http1_session *session = parser->data;
     *session = (struct http1_session){.parser = *parser,
                                       .connection = session->connection,
                                       .call = etcd_call__create(session->connection),
+                                      .framing_bytes = session->framing_bytes,
                                       .in_request = true};
     return 0;
 }
 
-static int on_path(http_parser *parser, const char *data, size_t size)
+static int on_path(llhttp_t *parser, const char *data, size_t size)
 {
     struct http1_session *session = parser->data;
     return extend(&session->path, data, size);
 }
 
-static int on_name(http_parser *parser, const char *data, size_t size)
+static int on_name(llhttp_t *parser, const char *data, size_t size)
 {
     struct http1_session *session = parser->data;
-    if (session->has_value && !session->in_body) {
-        end_header(session);
-    }
     return extend(&session->name, data, size);
 }
 
-static int on_value(http_parser *parser, const char *data, size_t size)
+static int on_value(llhttp_t *parser, const char *data, size_t size)
 {
     struct http1_session *session = parser->data;
-    session->has_value = true;
     return extend(&session->value, data, size);
 }
 
-static int on_headers_end(http_parser *parser)
+static int on_headers_end(llhttp_t *parser)
 {
     struct http1_session *session = parser->data;
     struct etcd_call *call = session->call;
-    end_header(session);
+    session->framing_bytes = 0;
     etcd_request__add_header(call, bytes_of_string(":path"), take(&session->path));
     etcd_request__add_header(call, bytes_of_string(":method"),
-                             bytes_of_string(http_method_str((enum http_method)parser->method)));
+                             bytes_of_string(llhttp_method_name((llhttp_method_t)parser->method)));
     etcd_request__end_headers(call);
     bool is_modern = parser->http_major == 1 && parser->http_minor >= 1;
     call->reply.is_chunked =
         is_modern && call->route != NULL && call->route->method->streams_responses;
-    session->keeps_alive = is_modern && http_should_keep_alive(parser) != 0;
+    session->keeps_alive = is_modern && llhttp_should_keep_alive(parser) != 0;
     session->in_body = true;
     parser->upgrade = 0; /* a server may ignore the offer */
     if (session->expects_continue && is_modern) {
@@ -102,55 +107,70 @@ static int on_headers_end(http_parser *parser)
     return 0;
 }
 
-static int on_body(http_parser *parser, const char *data, size_t size)
+static int on_body(llhttp_t *parser, const char *data, size_t size)
 {
     struct http1_session *session = parser->data;
+    session->framing_bytes = 0;
     if (session->call != NULL) {
         etcd_request__add_data(session->call, bytes_of(data, size));
     }
     return 0;
 }
 
-static int on_end(http_parser *parser)
+static int on_end(llhttp_t *parser)
 {
     struct http1_session *session = parser->data;
     session->in_request = false;
-    if (session->call != NULL) {
-        etcd_request__end(session->call);
-        http_parser_pause(parser, 1);
+    session->framing_bytes = 0;
+    if (session->call == NULL) {
+        return 0;
     }
-    return 0;
+    etcd_request__end(session->call);
+    return HPE_PAUSED;
+}
+
+/* Sets *used to the number of bytes parsed. Returns what is wrong with them, or NULL. */
+static const char *parse(struct http1_session *session, struct bytes bytes, size_t *used)
+{
+    const char *data = (const char *)bytes.data;
+    for (*used = 0; *used < bytes.size;) {
+        size_t size = min_of(bytes.size - *used, FRAMING_BYTES_MAX - session->framing_bytes);
+        if (size == 0) {
+            return "the headers exceed 80 KiB";
+        }
+        session->framing_bytes += size;
+        llhttp_errno_t error = llhttp_execute(&session->parser, data + *used, size);
+        if (error == HPE_PAUSED) {
+            *used = (size_t)(llhttp_get_error_pos(&session->parser) - data);
+            llhttp_resume(&session->parser);
+            return NULL;
+        }
+        if (error != HPE_OK) {
+            return llhttp_get_error_reason(&session->parser);
+        }
+        *used += size;
+    }
+    return NULL;
 }
 
 static size_t receive(struct etcd_connection *connection, struct bytes bytes)
 {
-    static const http_parser_settings callbacks = {
-        .on_message_begin = on_begin,
-        .on_url = on_path,
-        .on_header_field = on_name,
-        .on_header_value = on_value,
-        .on_headers_complete = on_headers_end,
-        .on_body = on_body,
-        .on_message_complete = on_end,
-    };
     struct http1_session *session = connection->session;
     if (session->call != NULL &&
         (!session->in_request || session->call->request.window_bytes >= CALL_WINDOW_BYTES)) {
         return 0;
     }
-    http_parser_pause(&session->parser, 0);
-    size_t used =
-        http_parser_execute(&session->parser, &callbacks, (const char *)bytes.data, bytes.size);
-    enum http_errno error = HTTP_PARSER_ERRNO(&session->parser);
-    if (error == HPE_OK || error == HPE_PAUSED) {
+    size_t used = 0;
+    const char *fault = parse(session, bytes, &used);
+    if (fault == NULL) {
         return used;
     }
     if (session->call != NULL ? !session->call->reply.has_sent_headers : !session->in_request) {
         etcd_connection__write(
             connection, bytes_of_string("HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n"));
-        etcd_connection__write(connection, bytes_of_string(http_errno_description(error)));
+        etcd_connection__write(connection, bytes_of_string(fault));
     }
-    etcd_connection__reject(connection, http_errno_description(error));
+    etcd_connection__reject(connection, fault);
     return bytes.size;
 }
 
@@ -165,8 +185,7 @@ static void write_headers(struct etcd_call *call)
     session->keeps_alive &= call->connection->retirement == NULL;
     struct buf text = {0};
     buf_printf(&text, "HTTP/1.1 %d %s\r\nContent-Type: %s\r\n", reply->http_status,
-               http_status_str((enum http_status)reply->http_status),
-               etcd_json__content_type(call));
+               etcd_json__reason(reply->http_status), etcd_json__content_type(call));
     if (reply->is_chunked) {
         buf_printf(&text, "Transfer-Encoding: chunked\r\n");
     } else if (reply->announced_bytes > 0) {
@@ -239,8 +258,18 @@ static void reset(struct etcd_call *call)
 
 static void open_session(struct etcd_connection *connection)
 {
+    static const llhttp_settings_t callbacks = {
+        .on_message_begin = on_begin,
+        .on_url = on_path,
+        .on_header_field = on_name,
+        .on_header_value = on_value,
+        .on_header_value_complete = on_header_end,
+        .on_headers_complete = on_headers_end,
+        .on_body = on_body,
+        .on_message_complete = on_end,
+    };
     struct http1_session *session = mem_calloc(1, sizeof(*session));
-    http_parser_init(&session->parser, HTTP_REQUEST);
+    llhttp_init(&session->parser, HTTP_REQUEST, &callbacks);
     session->parser.data = session;
     session->connection = connection;
     connection->session = session;

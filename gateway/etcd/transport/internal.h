@@ -234,6 +234,8 @@ void etcd_reply__lose(struct etcd_call *call);
 void etcd_json__convert(struct etcd_call *call);
 /* Appends the error, if there is one, and sets the HTTP status. */
 void etcd_json__complete(struct etcd_call *call);
+/* The phrase for one of the gateway's statuses. llhttp has only names such as BAD_REQUEST. */
+const char *etcd_json__reason(int http_status);
 const char *etcd_json__content_type(const struct etcd_call *call);
 
 #endif

@@ -1,8 +1,9 @@
 /* Writes responses and errors in the JSON of etcd's gRPC gateway. A pool thread converts large ones. */
+#include "base/assert.h"
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/etcd/transport/internal.h"
 
-#include <http_parser.h>
+#include <llhttp.h>
 
 enum {
     EXPANSION = 6, /* an estimate: the memory that a conversion takes per byte of protobuf */
@@ -125,6 +126,34 @@ static void append_field(struct buf *out, const char *name, const char *text)
     buf_printf(out, "\"");
 }
 
+const char *etcd_json__reason(int http_status)
+{
+    static const struct {
+        int status;
+        const char *text;
+    } reasons[] = {
+        {200, "OK"},
+        {400, "Bad Request"},
+        {401, "Unauthorized"},
+        {403, "Forbidden"},
+        {404, "Not Found"},
+        {405, "Method Not Allowed"},
+        {408, "Request Timeout"},
+        {409, "Conflict"},
+        {429, "Too Many Requests"},
+        {500, "Internal Server Error"},
+        {501, "Not Implemented"},
+        {503, "Service Unavailable"},
+        {504, "Gateway Timeout"},
+    };
+    size_t i = 0;
+    while (reasons[i].status != http_status) {
+        i++;
+        ASSERT_CMP(i, <, sizeof(reasons) / sizeof(reasons[0]));
+    }
+    return reasons[i].text;
+}
+
 static void describe_error(const struct etcd_call *call, int http_status, struct buf *out)
 {
     const struct call_reply *reply = &call->reply;
@@ -135,8 +164,7 @@ static void describe_error(const struct etcd_call *call, int http_status, struct
     } else if (call->route != NULL && call->route->method->streams_responses) {
         buf_printf(out, "{\"error\":{\"grpc_code\":%d,\"http_code\":%d,", reply->code, http_status);
         append_field(out, "message", reply->message);
-        buf_printf(out, ",\"http_status\":\"%s\"}}\n",
-                   http_status_str((enum http_status)http_status));
+        buf_printf(out, ",\"http_status\":\"%s\"}}\n", etcd_json__reason(http_status));
     } else {
         buf_printf(out, "{");
         append_field(out, "error", reply->message);

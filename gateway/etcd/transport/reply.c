@@ -3,7 +3,7 @@
 #include "base/min_max.h"
 #include "gateway/etcd/transport/internal.h"
 
-#include <http_parser.h>
+#include <llhttp.h>
 
 enum {
     FULL_BYTES = 256 * 1024,

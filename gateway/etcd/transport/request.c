@@ -5,7 +5,7 @@
 #include "gateway/etcd/transport/internal.h"
 
 #include <ctype.h>
-#include <http_parser.h>
+#include <llhttp.h>
 #define ZLIB_CONST
 #include <zlib.h>
 

@@ -1,6 +1,6 @@
 /* See server.h.
  *
- * One port serves gRPC and JSON, so the gateway runs nghttp2 and http-parser on its own event
+ * One port serves gRPC and JSON, so the gateway runs nghttp2 and llhttp on its own event
  * loop. A connection's first bytes select the HTTP version. In each iteration of the loop, a
  * connection gets 2 ms for its requests. Handlers always produce protobuf.
  *

@@ -129,6 +129,13 @@ class Json(unittest.TestCase):
                         start + b"Content-Length: 1\r\nTransfer-Encoding: chunked\r\n\r\n"):
             self.assertTrue(self.exchange(request).startswith(b"HTTP/1.1 400 "), request[:60])
 
+    def test_the_limit_on_headers_applies_to_each_request(self):
+        def request(size, version):
+            return (b"GET /livez HTTP/%s\r\nX: " % version).ljust(size - 4, b"y") + b"\r\n\r\n"
+        limit = 80 * 1024
+        self.assertEqual(self.exchange(request(limit, b"1.1") * 2 + request(limit, b"1.0")).count(b"HTTP/1.1 200 OK"), 3)
+        self.assertTrue(self.exchange(request(limit + 1, b"1.1")).startswith(b"HTTP/1.1 400 "))
+
     def test_a_web_page_cannot_write(self):
         for origin in (self.gateway.url, "null", ""):
             self.assertEqual(fetch(self.gateway, "/v3/kv/put", {"key": b64("page")}, Empty="", Origin=origin, After="x")[0], 403)
