@@ -44,6 +44,10 @@ static struct bytes take(struct token *token)
 static int on_header_end(llhttp_t *parser)
 {
     struct http1_session *session = parser->data;
+    if (session->name.size == 0) { /* llhttp 8 accepts that */
+        llhttp_set_error_reason(parser, "a header has no name");
+        return HPE_USER;
+    }
     for (size_t i = 0; i < session->name.size; i++) {
         session->name.data[i] = (uint8_t)tolower(session->name.data[i]);
     }

@@ -129,6 +129,15 @@ class Json(unittest.TestCase):
                         start + b"Content-Length: 1\r\nTransfer-Encoding: chunked\r\n\r\n"):
             self.assertTrue(self.exchange(request).startswith(b"HTTP/1.1 400 "), request[:60])
 
+    def test_requests_that_a_proxy_could_read_differently_are_refused(self):
+        start, chunked = b"POST /v3/kv/range HTTP/1.1\r\nHost: x\r\n", b"Transfer-Encoding: chunked\r\n\r\n"
+        body = b'e\r\n{"key":"YQ=="}\r\n0\r\n\r\n'
+        self.assertTrue(self.exchange(start + b"Connection: close\r\n" + chunked + body).startswith(b"HTTP/1.1 200 "))
+        for rest in (b"X:\rx" + chunked + body, b"X: a\n" + chunked + body, b": y\r\n" + chunked + body,
+                     chunked.replace(b":", b" :") + body, b"\rXGET /livez HTTP/1.1\r\n\r\n",
+                     chunked + body.replace(b"e\r\n", b"e;\nx\r\n"), chunked + body.replace(b"}\r\n", b"}xx")):
+            self.assertTrue(self.exchange(start + rest).startswith(b"HTTP/1.1 400 "), rest)
+
     def test_the_limit_on_headers_applies_to_each_request(self):
         def request(size, version):
             return (b"GET /livez HTTP/%s\r\nX: " % version).ljust(size - 4, b"y") + b"\r\n\r\n"
