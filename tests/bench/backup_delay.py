@@ -24,11 +24,8 @@ ROWS = 20000
 
 
 def add_second_group(cluster):
-    addresses = [f"127.0.0.1:{port}" for port in harness.free_ports(3)]
-    peers = ",".join(f"{i}={address}" for i, address in enumerate(addresses, 1))
-    for i in (1, 2, 3):
-        cluster.start(f"s{i}", "shardkv", "--group", "2", "--id", str(i), "--peers", peers)
-    harness.wait_until(lambda: cluster.ctl("join", "--wait", "2=" + ",".join(addresses)).returncode == 0, "join")
+    cluster.start_group(2, 3)
+    cluster.join(2, seconds=20)
 
 
 def measure(db, action):

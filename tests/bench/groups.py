@@ -7,16 +7,14 @@ Three controllers on loopback are told of groups that nobody runs, and then aske
 of it, one after the other over one connection. Milliseconds, with their median and the longest; in Markdown."""
 import os
 import statistics
-import subprocess
 import sys
-import tempfile
 import time
 
 import grpc
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 sys.path[:0] = [os.path.join(ROOT, "tests", "integration", "monitor"), os.path.join(ROOT, "tests", "support", "python")]
-from cluster import free_ports  # noqa: E402
+from cluster import Cluster  # noqa: E402
 from grpc_tools import classes_of, compiled  # noqa: E402
 
 TIMES = 200
@@ -24,25 +22,14 @@ TIMES = 200
 
 class Controllers:
     def __init__(self, build, shards):
-        self.work = tempfile.TemporaryDirectory(prefix="shardkv-groups-")
-        ports = free_ports(3)
-        peers = ",".join(f"{i + 1}=127.0.0.1:{port}" for i, port in enumerate(ports))
-        self.processes = [
-            subprocess.Popen([os.path.join(build, "bin", "shardctrler"), "--cluster=groups", f"--id={i + 1}",
-                              f"--listen=127.0.0.1:{port}", f"--peers={peers}", f"--data={self.work.name}/{i}",
-                              f"--shards={shards}"], stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL,
-                             stderr=open(f"{self.work.name}/{i}.log", "wb"))
-            for i, port in enumerate(ports)]
-        self.channels = [grpc.insecure_channel(f"127.0.0.1:{port}", [("grpc.max_receive_message_length", -1)])
-                         for port in ports]
+        self.cluster = Cluster(os.path.join(build, "bin"), (), shards, controllers=3, name="groups")
+        self.channels = [grpc.insecure_channel(server.address, [("grpc.max_receive_message_length", -1)])
+                         for server in self.cluster.start_group(0)]
         self.classes = classes_of(compiled(os.path.join(ROOT, "proto"), "shardkv.proto"))
         self.leader = 0
 
     def stop(self):
-        for process in self.processes:
-            process.kill()
-            process.wait()
-        self.work.cleanup()
+        self.cluster.close()
 
     def call(self, method, answer, **fields):
         """Of whoever leads."""

@@ -75,7 +75,7 @@ class Bench:
         return cpu_of_ended() + (cpu_of(self.worker) if self.worker is not None else 0)
 
     def servers_cpu(self) -> float:
-        return sum(map(cpu_of, self.cluster.processes.values()))
+        return sum(cpu_of(server.process) for server in self.cluster.servers())
 
     def settle(self) -> None:
         """What was loaded is still being sorted into the stores for a while."""

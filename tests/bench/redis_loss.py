@@ -18,6 +18,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "support/python"))
 from cluster import Cluster, wait_until
 from redis_gateway import BIN_DIR, Gateway, Redis
+from servers import Server
 
 CLIENTS = 50
 DURABLE = ("--appendonly", "yes", "--appendfsync", "always", "--repl-diskless-sync-delay", "0")
@@ -34,10 +35,14 @@ def as_member(number):
         os.setgid(0)
 
 
+class MarkedServer(Server):
+    def start(self):
+        with as_member(self.id) if self.group else contextlib.nullcontext():
+            super().start()
+
+
 class MarkedCluster(Cluster):
-    def start_replica(self, number):
-        with as_member(number):
-            super().start_replica(number)
+    server_class = MarkedServer
 
 
 class Shardkv:

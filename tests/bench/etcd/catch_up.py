@@ -46,7 +46,7 @@ def catch_up(client, select, stream_count):
 def main():
     rounds = int(sys.argv[1]) if len(sys.argv) > 1 else 3
     with etcd_gateway.gateways() as (cluster, [gateway]), etcd_gateway.Etcd() as peer, contextlib.ExitStack() as stack:
-        sides = {"shardkv": (gateway, [gateway.process, *cluster.processes.values()]), "etcd": (peer, [peer.process])}
+        sides = {"shardkv": (gateway, [gateway.process, *(server.process for server in cluster.servers())]), "etcd": (peer, [peer.process])}
         clients = {name: stack.enter_context(Etcd(server.address)) for name, (server, _) in sides.items()}
         for client in clients.values():
             fill(client)

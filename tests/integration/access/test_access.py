@@ -9,7 +9,6 @@ import shutil
 import signal
 import struct
 import sys
-import tempfile
 import time
 import unittest
 from collections.abc import Callable
@@ -24,7 +23,8 @@ BUILD, PROBE = (Path(path).resolve() for path in sys.argv[1:3])
 sys.path += [str(ROOT / path) for path in ("client/python", "tests/support", "tests/support/python")]
 os.environ["SHARDKV_LIBRARY"] = str(BUILD / "lib/libshardkv.so")
 
-from secured_cluster import HANG_S, Cluster, Server, eventually, finish  # noqa: E402
+from secured_cluster import HANG_S, SecuredCluster, SecuredServer, finish  # noqa: E402
+from waiting import eventually  # noqa: E402
 
 import shardkv  # noqa: E402
 
@@ -32,17 +32,17 @@ NONE, READ, NODE = 0, 1, 8  # enum right
 PREPARE, DECIDE, FINISH, CANCEL, ASK, FORGET, BEGIN, RENEW = 1, 2, 3, 4, 5, 6, 8, 9  # enum txn_verb
 
 
-def start(*servers: Server) -> None:
+def start(*servers: SecuredServer) -> None:
     for server in servers:
         server.start()
 
 
-def kill(*servers: Server, wipe: bool = False) -> None:
+def kill(*servers: SecuredServer, wipe: bool = False) -> None:
     for server in servers:
         server.kill(wipe)
 
 
-def await_walk(servers: list[Server], rights: int, name: str) -> None:
+def await_walk(servers: list[SecuredServer], rights: int, name: str) -> None:
     for server in servers:
         eventually(functools.partial(server.walk, rights, name))
 
@@ -57,7 +57,7 @@ def boot_time_s() -> float:
     return max(time.time() - time.monotonic() for _ in range(10))
 
 
-def get_in_plaintext(server: Server) -> None:
+def get_in_plaintext(server: SecuredServer) -> None:
     """Raises grpc.RpcError unless the server admits the call."""
     with grpc.insecure_channel(server.address, [("grpc.enable_http_proxy", 0)]) as channel:
         channel.unary_unary("/shardkv.v1.Kv/Get")(b"\x12\x05k/row", timeout=HANG_S, wait_for_ready=True)
@@ -65,13 +65,10 @@ def get_in_plaintext(server: Server) -> None:
 
 class Access(unittest.TestCase):
     def setUp(self) -> None:
-        self.cluster = Cluster(Path(self.enterContext(tempfile.TemporaryDirectory())), BUILD / "bin", str(PROBE))
-        self.addCleanup(self.cluster.close)
-        self.ctl, self.controllers = self.cluster.ctl, self.cluster.controllers
         # A restore cannot date the writes of a term without a clock sample. A single replica keeps its first term.
-        self.group = self.cluster.new_group(1, 1 if self.id().endswith("test_copied_transaction_id") else 3)
-        start(*self.controllers)
-        self.cluster.join(self.group)
+        size = 1 if self.id().endswith("test_copied_transaction_id") else 3
+        self.cluster = self.enterContext(SecuredCluster(BUILD / "bin", [size], controllers=3, probe=str(PROBE)))
+        self.ctl, self.controllers, self.group = self.cluster.ctl, self.cluster.groups[0], self.cluster.groups[1]
         self.ctl("put k/row secret")
 
     def add_users(self) -> None:
@@ -124,7 +121,7 @@ class Access(unittest.TestCase):
         for db in clients.values():
             self.assertEqual(str(db.get("k/row")), "secret")
         unaffected = self.connect("reader").watch("k/row")
-        command = cluster.spawn("by-file", "shardctl", "watch", "k/row", "--tokens")
+        command = cluster.spawn_as("by-file", "shardctl", "watch", "k/row", "--tokens")
         self.assertTrue(command.stdout.readline())
         expired_token, expiring_watches, probes = self.open_expiring()
 
@@ -152,7 +149,7 @@ class Access(unittest.TestCase):
 
         logins = [*reasons, ("nobody", ""), ("stolen", ""), ("root", expired_token), ("root", "malformed"), ("root", "valid." + "0" * 64)]
 
-        def walk_all(*servers: Server) -> None:
+        def walk_all(*servers: SecuredServer) -> None:
             for server in servers:
                 await_walk([server], READ, "reader")
                 for walk in [server.start_probe(NONE, *login) for login in logins]:
@@ -186,7 +183,7 @@ class Access(unittest.TestCase):
             stale.walk(NONE, user)
             self.assert_denied("no user", nobody.get, "k/row")
             start(first, *self.controllers)
-        added = Server(self.cluster, 1, 4)  # the controllers refuse its unknown host
+        added = SecuredServer(self.cluster, 1, 4)  # the controllers refuse its unknown host
         added.start()
         added.walk("empty", "nobody")
         eventually(lambda: self.ctl(f"user add {added.name} --role=node"))
@@ -197,7 +194,7 @@ class Access(unittest.TestCase):
         self.enable()
         (guest,) = self.cluster.new_group(2, 1)
         self.ctl(f"user add {guest.name} --role=node")
-        self.cluster.join([guest])
+        self.cluster.add_group(2)
         remaining, leaving = [self.controllers[0], self.group[0]], [guest, self.group[2], self.controllers[2]]
         for server in leaving:
             await_walk(remaining, NODE, server.name)
@@ -248,7 +245,7 @@ class Access(unittest.TestCase):
     def test_restart_without_tls(self) -> None:
         """A server that has lost its rules serves plaintext only if it ran without authorization before."""
         self.enable()
-        protected, plain = self.group[0], Server(self.cluster, 2, 1)
+        protected, plain = self.group[0], SecuredServer(self.cluster, 2, 1)
         plain.peers = [plain]
         plain.start(tls=False)
         plain.kill()
@@ -315,7 +312,7 @@ class Access(unittest.TestCase):
         survivor.kill()
         self.ctl("user delete reader")
         kill(*lost, *self.controllers)
-        finish(self.cluster.spawn(survivor.name, "shardkv", "recover", f"--data={survivor.data}", "--confirm=recover"))
+        finish(self.cluster.spawn_as(survivor.name, "shardkv", "recover", f"--data={survivor.data}", "--confirm=recover"))
         survivor.start()
         survivor.walk("waiting", "reader")
         start(*self.controllers)
@@ -323,7 +320,7 @@ class Access(unittest.TestCase):
         self.assertEqual(self.ctl("get k/row"), "secret")
 
     def replicas(self) -> list[dict]:
-        out, _ = self.cluster.spawn("root", "shardctl", "status", "--json").communicate(timeout=HANG_S)
+        out, _ = self.cluster.spawn_as("root", "shardctl", "status", "--json").communicate(timeout=HANG_S)
         return next(group["replicas"] for group in json.loads(out)["groups"] if group["id"] == 1)
 
     def test_revoked_server(self) -> None:
@@ -373,7 +370,7 @@ class Access(unittest.TestCase):
         self.assertEqual([row.value for row in db.scan(prefix="rw/")], [b"x"] * len(steps))
         self.assertEqual(db.get("k/row").value, b"secret")
 
-    def send_large_parts(self, leader: Server, user: str, verb: int, ids: range, rest: bytes) -> list[int]:
+    def send_large_parts(self, leader: SecuredServer, user: str, verb: int, ids: range, rest: bytes) -> list[int]:
         """Sends a command of each transaction to the shard of k/{t}, with a false user. Returns the codes."""
         ca, key, certificate = ((self.cluster.dir / name).read_bytes() for name in ("ca.pem", f"{user}.key", f"{user}.pem"))
         credentials = grpc.ssl_channel_credentials(ca, key, certificate)
@@ -488,7 +485,7 @@ class Access(unittest.TestCase):
 
         def update_journal() -> None:
             now_ms = time.time() * 1000
-            follower = self.cluster.spawn("root", "shardctl", "backup", "backup", "--follow")
+            follower = self.cluster.spawn_as("root", "shardctl", "backup", "backup", "--follow")
             eventually(lambda: any(span["to_unix_ms"] > now_ms for span in json.loads(self.ctl("backup ls backup --json"))["journal"]))
             follower.terminate()
             follower.communicate(timeout=HANG_S)

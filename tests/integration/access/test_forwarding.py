@@ -5,7 +5,6 @@ import json
 import os
 import signal
 import sys
-import tempfile
 import time
 import unittest
 from collections.abc import Callable, Iterator
@@ -21,7 +20,8 @@ os.environ["SHARDKV_LIBRARY"] = str(BUILD / "lib/libshardkv.so")
 
 from key_value_api import KeyValue, message_classes, trailers  # noqa: E402
 from ports import free_ports  # noqa: E402
-from secured_cluster import HANG_S, Cluster, Server, eventually  # noqa: E402
+from secured_cluster import HANG_S, SecuredCluster, SecuredServer  # noqa: E402
+from waiting import eventually  # noqa: E402
 
 ESTABLISHED, CHANGES, LOST, OUTAGE, RECOVERED = range(1, 6)
 PUT, DELETE, EXPIRE = range(1, 4)
@@ -87,14 +87,10 @@ class Case(unittest.TestCase):
     group_size = 1
 
     def setUp(self) -> None:
-        self.cluster = Cluster(Path(self.enterContext(tempfile.TemporaryDirectory())), BUILD / "bin", "")
-        self.addCleanup(self.cluster.close)
-        self.ctl = self.cluster.ctl
-        (self.controller,) = self.cluster.controllers = self.cluster.new_group(0, 1)
-        self.group = self.cluster.new_group(1, self.group_size)
+        self.cluster = SecuredCluster(BUILD / "bin", [self.group_size])
+        self.ctl, self.controller, self.group = self.cluster.ctl, self.cluster.controller, self.cluster.groups[1]
         self.prepare()
-        self.controller.start()
-        self.cluster.join(self.group)
+        self.enterContext(self.cluster)
 
     def tearDown(self) -> None:
         for server in (self.controller, *self.group):
@@ -103,7 +99,7 @@ class Case(unittest.TestCase):
     def prepare(self) -> None:
         """Adjusts the servers before they start."""
 
-    def connect(self, server: Server, name: str = "root", token: str = "") -> KeyValue:
+    def connect(self, server: SecuredServer, name: str = "root", token: str = "") -> KeyValue:
         """An empty `name` connects without TLS."""
         credentials = name and grpc.ssl_channel_credentials(
             *((self.cluster.dir / file).read_bytes() for file in ("ca.pem", f"{name}.key", f"{name}.pem")))
@@ -124,7 +120,7 @@ class Case(unittest.TestCase):
         self.assertEqual(caught.exception.code().name, status)
         return trailers(caught.exception)
 
-    def add_users(self, *forwarders: Server) -> str:
+    def add_users(self, *forwarders: SecuredServer) -> str:
         """Returns the writer's token. The forwarders become administrators, so that a leak of their identity shows."""
         for command in ("user add root --role=admin", "role add r", "role grant-permission r read k/", "user add reader --role=r",
                         "role add w", "role grant-permission w read k/", "role grant-permission w write k/",
@@ -199,8 +195,7 @@ class Identity(Case):
 
 class StaleRules(Case):
     def test_the_leader_decides(self) -> None:
-        (stale,) = self.cluster.new_group(2, 1)
-        self.cluster.join([stale])
+        (stale,) = self.cluster.add_group(2)
         for shard in range(8):
             self.ctl(f"move {shard} 1 --wait")
         token = self.add_users(stale)
@@ -309,7 +304,7 @@ class Faults(Case):
         written = [b"w/%02d" % i for i in range(60)]
         second = self.cluster.new_group(2, 1)
         kv("Put", key=keys[-1], value=b"new")
-        for i, fault in enumerate((self.group[0].kill, lambda: self.cluster.join(second))):
+        for i, fault in enumerate((self.group[0].kill, lambda: self.cluster.add_group(2))):
             fault()
             put_all(kv, written[i::2])
         for scan, responses in zip(scans, seen, strict=True):

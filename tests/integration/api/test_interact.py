@@ -13,8 +13,9 @@ import grpc
 sys.path += [str(Path(__file__).resolve().parents[2] / path) for path in ("support", "support/python", "integration/access")]
 
 from key_value_api import SERVICE, KeyValue, trailers
-from secured_cluster import HANG_S, eventually
+from secured_cluster import HANG_S
 from test_forwarding import Case, keys_of, put_all, status_of
+from waiting import eventually
 
 ACTIVE, CONFLICT, PREPARED, RETRY, COMMITTED = range(1, 6)
 OWN_WRITE = 2**64 - 1
@@ -187,7 +188,7 @@ class Faults(InteractCase):
         self.fails("PERMISSION_DENIED", "writer", Tx(writer), scan={})
         self.assertEqual(self.fails("PERMISSION_DENIED", "writer", Tx(writer), resolve=bytes(16) + b"other")["shardkv-outcome"], "unknown")
         idle, tx, ticket = self.stall_commit(writer)
-        self.cluster.spawn("root", "shardctl", "user", "token", "writer")
+        self.cluster.spawn_as("root", "shardctl", "user", "token", "writer")
         self.assertEqual(idle.failure(), ("UNAUTHENTICATED", "not-executed"))
         self.check_outcome(tx, ticket)
 

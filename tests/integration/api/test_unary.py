@@ -6,13 +6,12 @@ from __future__ import annotations
 
 import contextlib
 import os
-import re
 import sys
 import unittest
-import urllib.request
 import uuid
+from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, Self
+from typing import Any
 
 import grpc
 
@@ -21,7 +20,7 @@ sys.path.append(str(Path(__file__).resolve().parents[2] / "support" / "python"))
 
 from cluster import CLUSTER, Cluster, wait_until  # noqa: E402
 from key_value_api import SERVICE, KeyValue, trailers  # noqa: E402
-from ports import free_ports  # noqa: E402
+from servers import Server  # noqa: E402
 
 BIN_DIR = sys.argv.pop(1)
 HOUR_MS = 3_600_000
@@ -35,26 +34,15 @@ def await_server(cluster: Cluster, address: str) -> None:
         wait_until(lambda: kv.start("Batch").exception() is None, f"{address} has a config")
 
 
-class Spare:
+@contextlib.contextmanager
+def spare_server(cluster: Cluster) -> Iterator[Server]:
     """A data server whose group has not joined. It keeps running while the cluster's group is stopped."""
-
-    def __init__(self, cluster: Cluster) -> None:
-        self.address, self.metrics = (f"127.0.0.1:{port}" for port in free_ports(2))
-        cluster.start("spare", "shardkv", "--group=2", "--id=1", f"--peers=1={self.address}", f"--metrics={self.metrics}",
-                      "--stop-grace=1s")
-        self.process = cluster.processes.pop("spare")
-        await_server(cluster, self.address)
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *error: object) -> None:
-        self.process.kill()
-        self.process.wait()
-
-    def metric(self, name: str) -> int:
-        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"http://{self.metrics}/metrics") as page:
-            return int(re.search(rf"^shardkv_{re.escape(name)} (\d+)", page.read().decode(), re.MULTILINE)[1])
+    spare = Server(cluster, 2, 1)
+    spare.peers, spare.metrics = [spare], cluster.new_address(2, 1)
+    spare.start("--stop-grace=1s")
+    await_server(cluster, spare.address)
+    yield spare
+    spare.kill()
 
 
 class Case(unittest.TestCase):
@@ -74,7 +62,7 @@ class Calls(Case):
     @classmethod
     def setUpClass(cls) -> None:
         cls.cluster = cls.enterClassContext(Cluster(BIN_DIR))
-        cls.spare = cls.enterClassContext(Spare(cls.cluster))
+        cls.spare = cls.enterClassContext(spare_server(cls.cluster))
 
     def setUp(self) -> None:
         self.kv = self.connect(self.spare.address)
@@ -299,7 +287,7 @@ class Faults(Case):
         leader = self.cluster.leader()
         follower = leader % 3 + 1
         address = self.cluster.replicas[follower - 1]
-        self.cluster.processes["c"].kill()
+        self.cluster.controller.kill()
         self.cluster.kill(follower)
         self.cluster.start_replica(follower)
         await_server(self.cluster, address)
@@ -311,7 +299,7 @@ class Faults(Case):
         self.assertEqual(sorted(call.result().value for call in calls), list(range(2, 402)))
 
     def test_overload_and_shutdown_answer_every_call(self) -> None:
-        spare = self.enterContext(Spare(self.cluster))
+        spare = self.enterContext(spare_server(self.cluster))
         clients = [self.connect(spare.address) for _ in range(8)]
         clients[0]("Put", key=b"k")
         with self.cluster.stopped_group():
@@ -329,8 +317,8 @@ class Faults(Case):
 
 class EmptyCluster(Case):
     def test_write_waits_for_the_first_group(self) -> None:
-        cluster = self.enterContext(Cluster(BIN_DIR, groups=False))
-        spare = self.enterContext(Spare(cluster))
+        cluster = self.enterContext(Cluster(BIN_DIR, groups=()))
+        spare = self.enterContext(spare_server(cluster))
         kv = self.connect(spare.address)
         waiting = kv.start("Append", key=b"k", value=b"waited")
         self.fails(kv.start("Append", key=b"k", value=b"gave up", timeout=3), "UNAVAILABLE", "not executed")

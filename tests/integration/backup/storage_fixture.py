@@ -1,6 +1,7 @@
 """A one-node cluster and a mock of S3 and STS with injectable faults, all on loopback."""
 import contextlib
 import datetime
+import functools
 import json
 import os
 import re
@@ -17,22 +18,17 @@ from pathlib import Path
 import s3_server
 from s3_server import Refusal
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "support"))
-from ports import free_ports
+sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "support/python"))
+import waiting
+from cluster import Cluster
 
 HANG_S = 90
 ROLE = "arn:aws:iam::123456789012:role/backup"
+wait_until = functools.partial(waiting.wait_until, seconds=HANG_S, pause=0.05)
 
 
 def iso(unix_s):
     return datetime.datetime.fromtimestamp(unix_s, datetime.timezone.utc).isoformat(timespec="milliseconds")
-
-
-def wait_until(condition):
-    deadline = time.monotonic() + HANG_S
-    while not condition():
-        assert time.monotonic() < deadline, "the condition was not met"
-        time.sleep(0.05)
 
 
 def issue_key():
@@ -78,23 +74,9 @@ class StorageTest(unittest.TestCase):
 
     @classmethod
     def setUpClass(cls):
-        cls.root = Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
-        cls.controller, group = (f"127.0.0.1:{port}" for port in free_ports(2))
-        log = cls.enterClassContext((cls.root / "servers.log").open("w"))
-        for program, *flags in (["shardctrler", f"--peers=1={cls.controller}", "--shards=2"],
-                                ["shardkv", f"--peers=1={group}", "--group=1", f"--controllers={cls.controller}"]):
-            process = subprocess.Popen([cls.bin / program, "--cluster=test", "--id=1", f"--data={cls.root / program}", *flags],
-                                       stdout=subprocess.DEVNULL, stderr=log)
-            cls.addClassCleanup(process.wait)
-            cls.addClassCleanup(process.kill)
-
-        def succeeds(*command):
-            assert process.poll() is None, Path(log.name).read_text()
-            return subprocess.run([cls.bin / "shardctl", *command, f"--controllers={cls.controller}"],
-                                  capture_output=True, check=False).returncode == 0
-        wait_until(lambda: succeeds("query"))
-        wait_until(lambda: succeeds("join", f"1={group}") or succeeds("put", "key", "value"))
-        wait_until(lambda: succeeds("put", "key", "value"))
+        cluster = cls.enterClassContext(Cluster(cls.bin, [1], shards=2, name="test"))
+        cls.root, cls.controller = Path(cluster.work), cluster.controllers
+        cluster.must("put", "key", "value", seconds=HANG_S)
         cls.server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
         threading.Thread(target=cls.server.serve_forever, daemon=True).start()
 

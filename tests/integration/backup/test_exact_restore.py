@@ -21,8 +21,9 @@ BUILD = pathlib.Path(sys.argv.pop(1)).resolve()
 sys.path[:0] = [str(ROOT / "tests/support/python"), str(ROOT / "client/python")]
 os.environ.setdefault("SHARDKV_LIBRARY", str(BUILD / "lib/libshardkv.so"))
 
-from cluster import CLUSTER, free_ports, wait_until  # noqa: E402
+from cluster import CLUSTER, wait_until  # noqa: E402
 from point_in_time import uncertainty_ms  # noqa: E402
+from servers import Server  # noqa: E402
 from two_groups import TwoGroups  # noqa: E402
 
 import shardkv  # noqa: E402
@@ -34,21 +35,21 @@ def now_ms():
     return time.time() * 1000
 
 
+class SlowServer(Server):
+    def start(self):
+        if self.group:
+            self.environment = self.cluster.with_clock(f"g{self.group}")
+        super().start()
+
+
 class Servers(TwoGroups):
-    """Each group has one replica."""
+    group_size = 1
+    server_class = SlowServer
 
     def __init__(self):
         super().__init__(str(BUILD / "bin"), shards=16)
-        self.addresses = {group: [f"127.0.0.1:{port}"] for group, port in enumerate(free_ports(2), 1)}
         self.place = os.path.join(self.work, "backup")
         self.slow_ms = 400
-
-    def start_member(self, group, number=1):
-        if number == 1:
-            plain = self.environment
-            self.environment = self.with_clock(f"g{group}")
-            super().start_member(group, number)
-            self.environment = plain
 
     def with_clock(self, name):
         """The environment of a process whose clock is slow while the file NAME.stall-clock exists."""
@@ -60,9 +61,8 @@ class Servers(TwoGroups):
         time.sleep(0.2)  # until it notices
 
     def follow(self):
-        command = ["setpriv", "--pdeathsig=KILL", os.path.join(self.bin_dir, "shardctl"), "backup", self.place, "--follow"]
-        with open(os.path.join(self.work, "follower.log"), "ab") as log:
-            self.processes["follower"] = subprocess.Popen(command, env=self.with_clock("follower"), stdout=log, stderr=log)
+        self.follower = self.spawn([f"{self.bin_dir}/shardctl", "backup", self.place, "--follow"], self.with_clock("follower"),
+                                   log=pathlib.Path(self.work, "follower.log"))
         self.catch_up()
 
     def catch_up(self):
@@ -70,10 +70,9 @@ class Servers(TwoGroups):
         self.must("backup", "ls", self.place, "--json",
                   accept=lambda out: any(span["to_unix_ms"] > began_ms for span in json.loads(out)["journal"]))
 
-    def end(self, name, terminate):
-        process = self.processes.pop(name)
-        (process.terminate if terminate else process.kill)()
-        return process.wait()
+    def end_follower(self, terminate):
+        (self.follower.terminate if terminate else self.follower.kill)()
+        return self.follower.wait()
 
 
 class ExactRestore(unittest.TestCase):
@@ -126,13 +125,13 @@ class ExactRestore(unittest.TestCase):
         servers.set_back("g2")
         skewed = self.write(1.5)
         servers.catch_up()
-        servers.end("follower", terminate=True)
+        servers.end_follower(terminate=True)
 
         times += self.write(0.5)
         quiet[self.quiet_time()] = len(self.writes)
-        servers.end("g2r1", terminate=False)
+        servers.server(2).kill()
         quiet[self.quiet_time()] = len(self.writes)
-        servers.start_member(2)
+        servers.server(2).start()
         self.db.get(KEYS[1])  # waits for a leader
         times += self.write(0.5)
         servers.follow()
@@ -142,7 +141,7 @@ class ExactRestore(unittest.TestCase):
         while migration.is_alive():
             during_migration = self.write(0.3)
         servers.catch_up()
-        servers.end("follower", terminate=True)
+        servers.end_follower(terminate=True)
 
         for time_ms in times + during_migration:
             self.restore(f"--until={time_ms}")
@@ -167,9 +166,9 @@ class ExactRestore(unittest.TestCase):
             with self.db.watch("cart", token=token) as resumed:
                 return next(iter(resumed)).time * 1000
 
-        self.servers.end("g2r1", terminate=False)
+        self.servers.server(2).kill()
         time.sleep(outage_ms / 1000)
-        self.servers.start_member(2)
+        self.servers.server(2).start()
         self.assertTrue(sent_ms - 2 <= change_ms() <= acknowledged_ms + 2)
         self.servers.migrate(2)  # which adds the time in transit
         self.assertTrue(sent_ms - 2 <= change_ms() < sent_ms + outage_ms)
@@ -180,7 +179,7 @@ class ExactRestore(unittest.TestCase):
         self.servers.set_back("follower")
         await_point()  # a point of the idle cluster has the new time
         self.write(0)
-        self.servers.end("follower", terminate=True)
+        self.servers.end_follower(terminate=True)
         self.write(0)
         result = self.servers.ctl("restore", self.servers.place, "--rollback", "--yes")
         self.assertEqual((result.returncode, self.db.get(KEYS[1]).value), (0, b"3"), result)
@@ -197,12 +196,12 @@ class ExactRestore(unittest.TestCase):
         """The backup's machine and a leader are 20 minutes slow. The leader's change arrives in a migrated history."""
         servers = self.servers
         servers.slow_ms = 1200 * 1000
-        servers.end("g2r1", terminate=True)
-        servers.start_member(2)
+        servers.server(2).stop()
+        servers.server(2).start()
         servers.set_back("g2")
         self.db.put(KEYS[0], "in the backup", ttl=600)
         servers.follow()
-        servers.end("follower", terminate=True)
+        servers.end_follower(terminate=True)
         for path in pathlib.Path(servers.place).iterdir():  # only the journal stays
             if path.is_file():
                 path.unlink()
@@ -215,7 +214,7 @@ class ExactRestore(unittest.TestCase):
         put_ms = now_ms()
         servers.migrate(2)
         servers.follow()
-        servers.end("follower", terminate=True)
+        servers.end_follower(terminate=True)
         self.db.delete(KEYS[0])
         self.db.delete(KEYS[1])
         result = servers.ctl("restore", servers.place, f"--until={int(put_ms) + 1}")
@@ -233,7 +232,7 @@ class ExactRestore(unittest.TestCase):
         pause()
         began_ms, before, read_ms = now_ms(), [self.db.ttl(key) for key in keys], now_ms()
         self.servers.catch_up()
-        self.servers.end("follower", terminate=True)
+        self.servers.end_follower(terminate=True)
         for key in keys:
             self.db.delete(key)
         point = json.loads(self.servers.must("restore", self.servers.place, "--json", "--dry-run"))["point_unix_ms"]
@@ -247,9 +246,9 @@ class ExactRestore(unittest.TestCase):
             self.assertGreater(restored, ttl - (point - began_ms + now_ms() - restore_began_ms) / 1000 - 0.5, key)
 
     def crash_group(self):
-        self.servers.end("g2r1", terminate=False)
+        self.servers.server(2).kill()
         time.sleep(2)
-        self.servers.start_member(2)
+        self.servers.server(2).start()
         self.db.get(KEYS[1])  # waits for a leader
 
     def test_ttls_pause_during_an_outage(self):
@@ -257,7 +256,7 @@ class ExactRestore(unittest.TestCase):
 
     def test_ttls_pause_during_an_outage_without_the_follower(self):
         def pause():
-            self.servers.end("follower", terminate=True)
+            self.servers.end_follower(terminate=True)
             self.crash_group()
             self.servers.migrate(2)
             time.sleep(1)  # TTLs run, but the journal cannot show it
@@ -268,7 +267,7 @@ class ExactRestore(unittest.TestCase):
     def test_restore_warns_while_the_controllers_were_unreachable(self):
         servers = self.servers
         log = pathlib.Path(servers.work, "follower.log")
-        controllers = [process for name, process in servers.processes.items() if name.startswith("c")]
+        controllers = [server.process for server in servers.groups[0]]
         servers.follow()
         for process in controllers:
             process.send_signal(signal.SIGSTOP)
@@ -282,9 +281,9 @@ class ExactRestore(unittest.TestCase):
 
     def test_follower_fails_if_it_stops_before_the_last_write(self):
         self.servers.follow()
-        self.servers.end("g2r1", terminate=False)
+        self.servers.server(2).kill()
         self.db.put(KEYS[0], "after the last point")
-        self.assertEqual(self.servers.end("follower", terminate=True), 1)
+        self.assertEqual(self.servers.end_follower(terminate=True), 1)
         self.assertIn("complete only up to", pathlib.Path(self.servers.work, "follower.log").read_text())
 
     def test_backup_under_load_is_a_prefix(self):

@@ -13,8 +13,6 @@ import json
 import os
 import subprocess
 import sys
-import time
-import urllib.request
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -34,33 +32,19 @@ PATIENCE_S = 240
 
 class Group(support.Cluster):
     def __init__(self, disk_mb: int = 0) -> None:
-        super().__init__(BIN_DIR)
-        self.metrics_ports = dict(zip(REPLICAS, support.free_ports(3)))
-        self.disks = [Path(self.work, f"r{number}") for number in REPLICAS if disk_mb]
-        for disk in self.disks:
-            disk.mkdir()
-            subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={disk_mb * MB}", "tmpfs", disk], check=True)
+        super().__init__(BIN_DIR, metrics=True, disk_bytes=disk_mb * MB)
 
     def __exit__(self, *error: object) -> None:
         if any(error):
-            print(self.sizes())
-            for number in REPLICAS:
-                print(Path(self.work, f"r{number}.log").read_text()[-2500:])
-        for disk in self.disks:
-            subprocess.run(["umount", "--lazy", disk], check=True)
+            print(self.sizes(), *(server.log()[-2500:] for server in self.data_servers()), sep="\n")
         super().__exit__()
-
-    def start_replica(self, number: int) -> None:
-        self.start(f"r{number}", "shardkv", "--group=1", f"--id={number}", f"--peers={self.peers}",
-                   f"--metrics=127.0.0.1:{self.metrics_ports[number]}")
 
     def restart(self) -> None:
         """A clean shutdown also writes all rows to the store's files."""
-        for number in REPLICAS:
-            self.processes[f"r{number}"].terminate()
-            assert self.processes[f"r{number}"].wait(PATIENCE_S) == 0
-            self.start_replica(number)
-            self.wait(lambda n=number: self.ctl("health", self.replicas[n - 1]).returncode == 0, "the replica is healthy")
+        for server in self.data_servers():
+            assert server.stop(timeout=PATIENCE_S) == 0
+            server.start()
+            self.wait(lambda address=server.address: self.ctl("health", address).returncode == 0, "the replica is healthy")
 
     def sizes(self) -> list[int]:
         def size(path: Path) -> int:
@@ -68,26 +52,19 @@ class Group(support.Cluster):
                 return path.stat().st_size if path.suffix in (".sst", ".blob") else 0
             return 0
 
-        return [sum(map(size, Path(self.work, f"r{number}", "state").glob("*"))) for number in REPLICAS]
+        return [sum(map(size, server.data.glob("state/*"))) for server in self.data_servers()]
 
     def counter(self, name: str) -> float:
         """The sum over the replicas."""
-        total = 0.0
-        for port in self.metrics_ports.values():
-            opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-            with opener.open(f"http://127.0.0.1:{port}/metrics", timeout=PATIENCE_S) as page:
-                total += next(float(line.split()[1]) for line in page if line.startswith(f"shardkv_{name}_total ".encode()))
-        return total
+        return sum(server.metric(f"{name}_total", PATIENCE_S) for server in self.data_servers())
 
     def wait(self, condition: Callable[[], bool], what: str) -> None:
-        deadline = time.monotonic() + PATIENCE_S
-        while True:
+        def is_met() -> bool:
             met = condition()
-            assert all(process.poll() is None for process in self.processes.values()), "a server has exited"
-            if met:
-                return
-            assert time.monotonic() < deadline, f"timed out waiting until {what}"
-            time.sleep(0.1)
+            assert all(server.is_running() for server in self.servers()), "a server has exited"
+            return met
+
+        support.wait_until(is_met, what, PATIENCE_S, pause=0.1)
 
     def await_size(self, limit: float) -> None:
         self.wait(lambda: max(self.sizes()) < limit, f"each store is smaller than {limit} bytes")

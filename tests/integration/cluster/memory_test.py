@@ -8,8 +8,6 @@ import importlib
 import os
 import subprocess
 import sys
-import time
-import urllib.request
 from collections.abc import Callable
 from pathlib import Path
 
@@ -26,35 +24,29 @@ class Replica(support.Cluster):
     """A controller, and a group of one replica."""
 
     def __init__(self) -> None:
-        super().__init__(BIN_DIR, groups=False)
-        self.metrics = f"127.0.0.1:{support.free_ports(1)[0]}"
-        self.command = [f"{BIN_DIR}/shardkv", "--group=1", "--id=1", f"--peers=1={self.replicas[0]}",
-                        f"--data={self.work}/r1", f"--metrics={self.metrics}", "--cpu-priority=0"]
+        super().__init__(BIN_DIR, groups=(), replica_flags=["--cpu-priority=0"], metrics=True)
+
+    def create(self) -> None:
+        super().create()
+        [self.replica] = self.new_group(1)
 
     def launch(self, address_space_mib: int, *flags: str) -> None:
-        running = self.processes.get("r1")
-        if running:
-            running.terminate()
-            assert running.wait(PATIENCE_S) == 0
-        self.processes["r1"] = subprocess.Popen(
-            ["setpriv", "--pdeathsig=KILL", "prlimit", f"--as={address_space_mib * MIB}", *self.command, *flags],
-            env=self.environment, stdin=subprocess.DEVNULL)
-        if not running:
-            self.wait(lambda: self.ctl("join", f"1={self.replicas[0]}", "--wait").returncode == 0)
-        self.wait(lambda: self.ctl("health", self.replicas[0]).returncode == 0)
+        replica, was_running = self.replica, hasattr(self.replica, "process")
+        if was_running:
+            assert replica.stop(timeout=PATIENCE_S) == 0
+        replica.launcher = ["prlimit", f"--as={address_space_mib * MIB}"]
+        replica.start(*flags, log=None)
+        if not was_running:
+            self.wait(lambda: self.ctl("join", f"1={replica.address}", "--wait").returncode == 0)
+        self.wait(lambda: self.ctl("health", replica.address).returncode == 0)
         self.wait(lambda: self.metric("row_cache_warming") == 0)
 
     def wait(self, condition: Callable[[], bool]) -> None:
-        deadline = time.monotonic() + PATIENCE_S
-        while not condition():
-            assert self.processes["r1"].poll() is None, "the replica has exited"
-            assert time.monotonic() < deadline, "timed out"
-            time.sleep(0.05)
+        support.wait_until(lambda: condition() or not self.replica.is_running(), seconds=PATIENCE_S, pause=0.05)
+        assert self.replica.is_running(), "the replica has exited"
 
     def metric(self, name: str) -> float:
-        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-        with opener.open(f"http://{self.metrics}/metrics", timeout=PATIENCE_S) as page:
-            return next(float(line.split()[1]) for line in page if line.startswith(f"shardkv_{name} ".encode()))
+        return self.replica.metric(name, PATIENCE_S)
 
     def bench(self, keys: int, *flags: str) -> None:
         subprocess.run([f"{BIN_DIR}/shardkv-bench", f"--keys={keys}", "--outstanding=1000", "--warm-up=0s",
@@ -63,7 +55,7 @@ class Replica(support.Cluster):
 
     def check_peak(self, budget_mib: int) -> None:
         assert self.metric("memory_budget_bytes") == budget_mib * MIB
-        status = Path(f"/proc/{self.processes['r1'].pid}/status").read_text()
+        status = Path(f"/proc/{self.replica.process.pid}/status").read_text()
         peak_mib, mapped_mib = (int(status.split(field)[1].split()[0]) / 1024 for field in ("VmHWM:", "VmPeak:"))
         print(f"peak {peak_mib:.0f} of {budget_mib} MiB; address space {mapped_mib:.0f} MiB; "
               f"row cache {self.metric('row_cache_bytes') / MIB:.0f} MiB", flush=True)
@@ -78,7 +70,7 @@ class Replica(support.Cluster):
 
 
 def budget(replica: Replica) -> None:
-    refused = subprocess.run([*replica.command, "--memory=100MiB"], env=replica.environment, capture_output=True,
+    refused = subprocess.run(replica.replica.command("--memory=100MiB"), env=replica.environment, capture_output=True,
                              text=True, check=False, timeout=PATIENCE_S)
     assert refused.returncode == 2 and "--memory" in refused.stderr and "128MiB" in refused.stderr, refused
 

@@ -14,6 +14,7 @@ sys.path.append(str(Path(__file__).resolve().parents[2] / "support" / "python"))
 from checks import run_tests
 from cluster import Cluster, free_ports, wait_until
 from key_value_api import OPTIONS
+from servers import Server
 
 BIN = sys.argv[1]
 
@@ -33,7 +34,7 @@ class Proxy(grpc.GenericRpcHandler):
 
 class MultiStep(unittest.TestCase):
     def setUp(self):
-        self.cluster = self.enterContext(Cluster(BIN, groups=False))
+        self.cluster = self.enterContext(Cluster(BIN, groups=()))
 
     def ctl(self, command, code=0):
         done = self.cluster.ctl("--timeout=20s", *command.split())
@@ -77,16 +78,17 @@ class MultiStep(unittest.TestCase):
     def test_AddVoter(self):
         def learners(group):
             return [member["learner"] for member in json.loads(self.ctl(f"member list {group} --json"))]
-        first, second, third = self.cluster.replicas
-        absent = f"127.0.0.1:{free_ports(1)[0]}"
-        self.cluster.start("r1", "shardkv", "--group=1", "--id=1", f"--peers=1={first}")
+        first, second, third, absent = (f"127.0.0.1:{port}" for port in free_ports(4))
+        founder, added = self.cluster.new_group(1)[0], Server(self.cluster, 1, 2)
+        founder.address, added.address = first, second
+        founder.start()
         self.ctl(f"join 1={first} --force --wait")
         for group, address in (("1", second), ("controllers", absent)):
             self.assertIn("learner", self.ctl(f"member add {group} 2={address} --voter --timeout=3s", 1))
             self.assertEqual(learners(group), [False, True])
             self.ctl("put key value")
 
-        self.cluster.start("r2", "shardkv", "--group=1", "--id=2", f"--listen={second}")
+        added.start()
         self.ctl(f"member add 1 2={second} --voter")
         self.assertIn("no change", self.ctl(f"member add 1 2={second} --voter"))
         # Two of three voters are a quorum, so the third may start later.
@@ -97,8 +99,8 @@ class MultiStep(unittest.TestCase):
 
     def test_RebuildReclaimsReleasedShards(self):
         """The test sends the calls of a destination that is lost just before it confirms the migration."""
-        source, lost, _ = self.cluster.replicas
-        self.cluster.start("r1", "shardkv", "--group=1", "--id=1", f"--peers=1={source}")
+        [server] = self.cluster.start_group(1)
+        source, lost = server.address, self.cluster.new_address(2, 1)
         self.ctl(f"join 1={source} --force --wait")
         version = json.loads(self.ctl("put key value --json"))["version"]
         self.ctl("leave 1 --force")
@@ -106,8 +108,7 @@ class MultiStep(unittest.TestCase):
         number = json.loads(self.ctl("query --json"))["number"]
         channel = self.enterContext(grpc.insecure_channel(source, OPTIONS))
         release = channel.unary_unary("/shardkv.peer.v1.ShardMove/Freeze")
-        log = Path(self.cluster.work, "r1.log")
-        wait_until(lambda: re.search(f"config.applied.* config={number}", log.read_text()), "the source knows the destination")
+        wait_until(lambda: re.search(f"config.applied.* config={number}", server.log()), "the source knows the destination")
         status = channel.unary_unary("/shardkv.v1.Admin/Status")(b"", timeout=30)
         cluster_id = bytes([1 << 3 | 1]) + status.partition(bytes([2 << 3 | 1]))[2][:8]
         for shard in range(self.cluster.shards):

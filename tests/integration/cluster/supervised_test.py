@@ -13,7 +13,6 @@ import signal
 import subprocess
 import sys
 import time
-import urllib.request
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -28,63 +27,53 @@ PATIENCE_S = 120
 
 
 def wait(condition: Callable[[], object], what: str) -> None:
-    deadline = time.monotonic() + PATIENCE_S
-    while not condition():
-        assert time.monotonic() < deadline, f"timed out waiting for {what}"
-        time.sleep(0.05)
+    support.wait_until(condition, what, PATIENCE_S, pause=0.05)
 
 
 class Group(support.Cluster):
     """A controller, and replicas that are started as a supervisor starts them."""
 
     def __init__(self) -> None:
-        super().__init__(BIN_DIR, groups=False)
+        super().__init__(BIN_DIR, groups=(), flags=["--cpu-priority=0"], metrics=True)
         self.environment["SHARDKV_SUPERVISED"] = "1"
-        self.metrics = [f"127.0.0.1:{port}" for port in support.free_ports(3)]
 
-    def start(self, name: str, program: str, *arguments: str) -> None:
-        super().start(name, program, *arguments, "--cpu-priority=0")
+    def create(self) -> None:
+        super().create()
+        self.new_group(1, 3)
 
     def path(self, number: int, suffix: str = "") -> Path:
-        return Path(self.work, f"r{number}{suffix}")
+        return Path(f"{self.server(1, number).data}{suffix}")
 
-    def launch(self, number: int, *flags: str) -> None:
+    def launch(self, number: int, first_members: int = 0, *flags: str) -> None:
+        server = self.server(1, number)
+        server.listen, server.peers = server.address, self.groups[1][:first_members]
         self.path(number, ".conf").touch()
-        self.start(f"r{number}", "shardkv", "--group=1", f"--id={number}", f"--listen={self.replicas[number - 1]}",
-                   f"--config={self.path(number, '.conf')}", f"--metrics={self.metrics[number - 1]}", *flags)
+        server.start(f"--config={self.path(number, '.conf')}", *flags)
 
     def bootstrap(self, size: int, config: str = "") -> None:
         for number in range(1, size + 1):
             self.path(number, ".conf").write_text(config)
-            self.launch(number, "--peers=" + ",".join(self.peers.split(",")[:size]))
-        self.succeed("join", "1=" + ",".join(self.replicas[:size]), "--wait")
-
-    def succeed(self, *arguments: str) -> None:
-        wait(lambda: self.ctl(*arguments).returncode == 0, " ".join(arguments))
+            self.launch(number, size)
+        self.must("join", "1=" + ",".join(self.replicas[:size]), "--wait")
 
     def logged(self, number: int, text: str) -> int:
-        return self.path(number, ".log").read_text().count(text)
+        return self.server(1, number).log_path.read_text().count(text)
 
     def reload(self, number: int, config: str, event: str = "reload.applied") -> None:
         before = self.logged(number, event)
         self.path(number, ".conf").write_text(config)
-        self.processes[f"r{number}"].send_signal(signal.SIGHUP)
+        self.server(1, number).process.send_signal(signal.SIGHUP)
         wait(lambda: self.logged(number, event) > before, event)
 
     def metric(self, name: str) -> float:
-        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-        with opener.open(f"http://{self.metrics[0]}/metrics", timeout=PATIENCE_S) as page:
-            return next(float(line.split()[1]) for line in page if line.startswith(f"shardkv_{name} ".encode()))
+        return self.server(1).metric(name, PATIENCE_S)
 
     def resident_mib(self) -> int:
-        return int(Path(f"/proc/{self.processes['r1'].pid}/status").read_text().split("VmRSS:")[1].split()[0]) // 1024
+        return int(Path(f"/proc/{self.server(1).process.pid}/status").read_text().split("VmRSS:")[1].split()[0]) // 1024
 
     def bench(self, *flags: str) -> subprocess.Popen[bytes]:
-        process = subprocess.Popen([f"{BIN_DIR}/shardkv-bench", "--value-size=1000B", "--outstanding=500", "--warm-up=0s",
-                                    "--timeout=2m", "--no-progress", "--mix=put=100", *flags],
-                                   env=self.environment, stdout=subprocess.DEVNULL)
-        self.processes["bench"] = process
-        return process
+        return self.spawn([f"{BIN_DIR}/shardkv-bench", "--value-size=1000B", "--outstanding=500", "--warm-up=0s",
+                           "--timeout=2m", "--no-progress", "--mix=put=100", *flags], stdout=subprocess.DEVNULL)
 
     def fill(self, keys: int) -> None:
         assert self.bench(f"--keys={keys}", "--operations=1000").wait(3 * PATIENCE_S) == 0
@@ -127,10 +116,10 @@ def paced_learner(group: Group) -> None:
         group.reload(number, "memory = 256MiB\nsnapshot-rate = 1KiB\n", "reload.refused")
         group.reload(number, "memory = 256MiB\nsnapshot-rate = 32MiB\n")
     load = group.bench("--keys=600000", "--no-preload", "--rate=1000", "--duration=10m")
-    group.launch(3, "--memory=256MiB")
-    group.succeed("member", "add", "1", f"3={group.replicas[2]}")
+    group.launch(3, 0, "--memory=256MiB")
+    group.must("member", "add", "1", f"3={group.replicas[2]}")
     begun = time.monotonic()
-    group.succeed("member", "promote", "1", "3")
+    group.must("member", "promote", "1", "3")
     wait(lambda: any(group.logged(number, "snapshot.made") for number in (1, 2)), "the snapshot to be logged")
     made = [line for number in (1, 2) for line in group.path(number, ".log").read_text().splitlines() if "snapshot.made" in line]
     print(f"promoted after {time.monotonic() - begun:.1f} s; {made}")
@@ -154,9 +143,10 @@ def terminal(group: Group) -> None:
         return output.count(b"reload.done")
 
     signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGHUP})
-    process = group.processes["r1"] = subprocess.Popen(
-        [f"{BIN_DIR}/shardkv", "--group=1", "--id=1", f"--listen={group.replicas[0]}", f"--data={group.path(1)}",
-         "--cpu-priority=0"], env=group.environment, stdin=subprocess.DEVNULL, stderr=writer)
+    server = group.server(1)
+    server.peers, server.metrics = [], ""
+    server.start(stderr=writer)
+    process = server.process
     process.send_signal(signal.SIGHUP)
     wait(lambda: reloads() == 1, "the first reload")
     process.send_signal(signal.SIGHUP)
@@ -167,7 +157,7 @@ def terminal(group: Group) -> None:
 
 def lost_data(group: Group) -> None:
     group.bootstrap(3)
-    group.succeed("put", "key", "value")
+    group.must("put", "key", "value")
 
     def returns() -> int:
         return sum(group.logged(number, "what=votes_again") for number in (1, 2, 3))
@@ -178,7 +168,7 @@ def lost_data(group: Group) -> None:
         if is_corrupt:
             group.path(number, "/state/CURRENT").write_text("garbage")
             group.launch(number)
-            assert group.processes[f"r{number}"].wait(PATIENCE_S) == 6
+            assert group.server(1, number).process.wait(PATIENCE_S) == 6
         else:
             shutil.rmtree(group.path(number))
         group.launch(number)
@@ -189,12 +179,12 @@ def lost_data(group: Group) -> None:
 
 def moved_sole_voter(group: Group) -> None:
     group.bootstrap(1)
-    group.succeed("put", "key", "value")
+    group.must("put", "key", "value")
     group.kill(1)
-    group.replicas[0] = group.replicas[1]
+    group.server(1).address = group.replicas[1]
     group.launch(1)
-    group.succeed("member", "set-address", "1", f"1={group.replicas[0]}")
-    group.succeed("put", "other", "value")
+    group.must("member", "set-address", "1", f"1={group.replicas[0]}")
+    group.must("put", "other", "value")
     assert group.ctl("get", "key").stdout.strip() == "value"
 
 

@@ -152,11 +152,7 @@ class Restores(KeyspaceTest):
         self.put(b"saved")
         saved = contents(self.etcd)
         group = self.listed()["group"]
-        data = f"{self.cluster.work}/g{group}"
-
-        def stop():
-            self.cluster.processes[f"g{group}"].kill()
-            self.cluster.processes[f"g{group}"].wait()
+        data, stop = str(self.cluster.server(group).data), self.cluster.server(group).kill
 
         def recover():
             stop()

@@ -16,11 +16,11 @@ sys.path += [str(ROOT / path) for path in ("tests/support", "tests/support/pytho
 
 import node_package  # noqa: E402
 import ordered  # noqa: E402
-import secured_cluster  # noqa: E402
 from checks import run_tests  # noqa: E402
 from cluster import Cluster  # noqa: E402
 from ports import free_ports  # noqa: E402
-from secured_cluster import eventually  # noqa: E402
+from secured_cluster import SecuredCluster  # noqa: E402
+from waiting import eventually  # noqa: E402
 
 HANG_S = 240
 PROGRESS_LINES = 50
@@ -52,8 +52,7 @@ class Language(unittest.TestCase):
         """
         cluster, leader = self.cluster, self.cluster.leader()
         servers = sorted(cluster.replicas, key=lambda address: address != cluster.replicas[leader - 1])
-        second_group = f"127.0.0.1:{free_ports(1)[0]}"
-        cluster.start("g2", "shardkv", "--group", "2", "--id", "1", "--peers", f"1={second_group}")
+        second_group = cluster.start_group(2)[0].address
         output = self.work / "sums"
         with output.open("w") as file:
             program = self.enterContext(subprocess.Popen(["setpriv", "--pdeathsig=KILL", *command, ",".join(servers)],
@@ -125,12 +124,8 @@ class Node(Language):
         self.run_through_faults("node", "failover.mjs")
 
     def test_Credentials(self):
-        cluster = secured_cluster.Cluster(self.work, BUILD / "bin", "")
-        self.addCleanup(cluster.close)
-        for server in cluster.controllers:
-            server.start()
-        group = cluster.new_group(1, 1)
-        cluster.join(group)
+        cluster = self.enterContext(SecuredCluster(BUILD / "bin", controllers=3, work=self.work))
+        group = cluster.groups[1]
         for command in ("user add root --role=admin", "role add k", "role grant-permission k read k/", "user add reader --role=k"):
             cluster.ctl(command)
         (self.work / "reader.token").write_text(json.loads(cluster.ctl("user token reader --json"))["token"] + "\n")

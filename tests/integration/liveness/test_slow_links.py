@@ -6,7 +6,7 @@ import random
 import shutil
 from concurrent.futures import ThreadPoolExecutor
 
-from servers import CONTROLLERS, ClusterTest, Server, main, term, wait_for
+from fixture import CONTROLLERS, ClusterTest, Server, main, term, wait_for
 
 VALUE = random.Random(1).randbytes(8 << 20)
 
@@ -56,8 +56,7 @@ class SlowLinks(ClusterTest):
         group = self.start_group(1, 3, *self.flags, *(["--flush-log-size=1MiB"] if by_snapshot else []))
         leader = self.leader(group)
         follower = group[leader.id % 3]
-        follower.process.kill()
-        follower.process.wait()
+        follower.kill()
         self.ctl("put", "large", "-", stdin=VALUE)
         if by_snapshot:
             shutil.rmtree(follower.data)
@@ -66,7 +65,7 @@ class SlowLinks(ClusterTest):
             self.mbit_per_s = min(self.mbit_per_s, 6)  # a chunk takes longer than an election timeout
         first_term, log_size = term(group), len(follower.log())
         self.slow_down([follower])
-        self.start(follower)
+        follower.start()
 
         def has_caught_up() -> bool:
             return len({member["match"] for member in json.loads(self.ctl("member", "list", "1", "--json"))}) == 1

@@ -6,7 +6,7 @@ import json
 import os
 import socket
 
-from servers import CONTROLLERS, HANG_S, ClusterTest, Server, main, wait_for
+from fixture import BUILD, CONTROLLERS, HANG_S, ClusterTest, Server, main, wait_for
 
 
 def fill(fd: int) -> None:
@@ -18,17 +18,17 @@ def fill(fd: int) -> None:
 
 
 class BlockedLog(ClusterTest):
-    def serve_and_stop(self, stderr: int | None) -> None:
+    def serve_and_stop(self, stderr: int | None, stalled: str = "") -> None:
         self.environment |= {"GRPC_VERBOSITY": "debug", "GRPC_TRACE": "handshaker"}
         flags = ("--log-level=debug", "--audit-log=-", "--audit-writes")
-        servers = self.start_group(CONTROLLERS, 1, *flags, stderr=stderr) + self.start_group(1, 1, *flags, stderr=stderr)
+        servers = [self.start_group(group, 1, *flags, stderr=stderr, stalled=stalled)[0] for group in (CONTROLLERS, 1)]
         self.ctl("put", "key", "value")
         self.assertEqual(self.ctl("get", "key").strip(), b"value")
         processes = [server.process for server in servers]
         if stderr is not None:
             folder = self.directory / "worker"
             folder.mkdir()
-            processes.append(self.spawn(["shardkv-worker", f"--dir={folder}"], stderr))
+            processes.append(self.cluster.spawn([BUILD / "bin/shardkv-worker", f"--dir={folder}"], stderr=stderr))
             wait_for(lambda: list(folder.iterdir()), "the worker's directory")
         for process in processes:
             process.terminate()
@@ -50,9 +50,7 @@ class BlockedLog(ClusterTest):
         self.serve_with_full(*os.openpty())
 
     def test_hung_file(self) -> None:
-        for name in "0-1", "1-1":
-            (self.directory / f"{name}.stall-log").touch()
-        self.serve_and_stop(None)
+        self.serve_and_stop(None, stalled="log")
 
     def test_audit_overflow(self) -> None:
         """Every write is either recorded or counted in a gap record."""

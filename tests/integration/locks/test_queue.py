@@ -17,7 +17,6 @@ from fixture import BIN, HANG_S, Cluster, run_tests
 
 # isort: split
 import node_package
-from ports import free_ports
 
 import shardkv
 
@@ -240,15 +239,14 @@ class Limits(Base):
             self.assertTrue(lock.held)
 
     async def test_stalled_group_does_not_delay_other_renewals(self) -> None:
-        address = f"127.0.0.1:{free_ports(1)[0]}"
-        self.cluster.start("g2", "shardkv", "--group", "2", "--id", "1", "--peers", f"1={address}")
+        address = self.cluster.start_group(2)[0].address
         await until(lambda: self.cluster.ctl("health", address).returncode == 0)
         self.ctl("join", f"2={address}", "--wait")
         db = await self.enterAsyncContext(shardkv.connect_async(self.cluster.controllers, outstanding_max=1))
         locks = {f"stall{number}": db.lock(f"stall{number}", ttl=8) for number in range(200)}
         await asyncio.gather(*(lock.acquire() for lock in locks.values()))
-        self.cluster.processes["g2"].send_signal(signal.SIGSTOP)
-        self.addCleanup(self.cluster.processes["g2"].send_signal, signal.SIGCONT)
+        self.cluster.server(2).process.send_signal(signal.SIGSTOP)
+        self.addCleanup(self.cluster.server(2).process.send_signal, signal.SIGCONT)
         reads = asyncio.gather(*(self.async_db.get(f"{name}.lock", timeout=10) for name in locks), return_exceptions=True)
         lost = await asyncio.gather(*(lock.wait_lost(10) for lock in locks.values()))
         self.assertEqual(lost, [isinstance(read, shardkv.NotDone) for read in await reads])

@@ -4,22 +4,21 @@
 """
 from __future__ import annotations
 
+import functools
 import glob
-import json
 import os
 import random
 import re
 import shutil
 import subprocess
 import sys
-import time
 import unittest
 from collections import Counter
-from collections.abc import Callable
 
 BUILD, APPLICATIONS, SOURCE = (os.path.abspath(path) for path in sys.argv[1:4])
 sys.path.insert(0, os.path.join(SOURCE, "tests", "support", "python"))
 
+import waiting  # noqa: E402
 from checks import run_tests  # noqa: E402
 from cluster import Cluster  # noqa: E402  (found a moment ago)
 
@@ -27,12 +26,7 @@ BIN = os.path.join(BUILD, "bin")
 WORD = re.compile(rb"[A-Za-z\x80-\xff]+")
 FILES = 8
 
-
-def wait_until(condition: Callable[[], bool], what: str, seconds: float = 60) -> None:
-    end = time.monotonic() + seconds
-    while not condition():
-        assert time.monotonic() < end, f"not within {seconds} s: {what}"
-        time.sleep(0.02)
+wait_until = functools.partial(waiting.wait_until, seconds=60, pause=0.02)
 
 
 class Jobs(unittest.TestCase):

@@ -100,7 +100,7 @@ class Course(Jobs):
         workers.pop().kill()
         self.worker()
         self.cluster.start_replica(leader)
-        wait_until(lambda: bool(status().get("ended")), "the job has ended", 120)
+        wait_until(lambda: bool(status().get("ended")), "the job has ended", seconds=120)
         self.assertEqual(status()["state"], "done")
         self.assertEqual(self.output(), self.count_words(files))
         self.nothing_is_left()

@@ -15,7 +15,6 @@ from collections import Counter
 from jobs import FILES, SOURCE, Jobs, main, wait_until
 
 from checks import keywords
-from cluster import free_ports
 
 ORDERS = 20000
 CERTIFICATES = """
@@ -82,9 +81,7 @@ class More(Jobs):
                 file.write(json.dumps({"key": f"orders/{i}", "value": f"{customer},{amount}"}) + "\n")
         self.assertEqual(self.cluster.ctl("load", self.path("orders")).returncode, 0)
         self.cluster.ctl("put", "order", "not one of them")
-        [port] = free_ports(1)
-        address = f"127.0.0.1:{port}"
-        self.cluster.start("g2", "shardkv", "--group", "2", "--id", "1", "--peers", f"1={address}")
+        address = self.cluster.start_group(2)[0].address
         run = self.start("run", os.path.join(SOURCE, "mapreduce/apps/sums.py"), "--input=key:orders/", "--output=key:by-customer/")
         self.worker(2)
         wait_until(lambda: self.cluster.ctl("join", f"2={address}").returncode == 0, "group 2 has joined")
@@ -411,11 +408,10 @@ class ManyShards(Jobs):
             file.writelines(json.dumps({"key": f"rows/{i}", "value": f"w{'x' * (i % 7)}"}) + "\n" for i in range(rows))
         self.assertEqual(self.cluster.ctl("load", self.path("rows")).returncode, 0)
         wanted = {f"w{'x' * i}": str(len(range(i, rows, 7))) for i in range(7)}
-        [port] = free_ports(1)
-        self.cluster.start("g2", "shardkv", "--group", "2", "--id", "1", "--peers", f"1=127.0.0.1:{port}")
+        address = self.cluster.start_group(2)[0].address
         run = self.start("run", "wc", "--input=key:rows/", "--output=out")
         wait_until(lambda: "map" in self.cluster.ctl("job", "status").stdout, "the job has been submitted")
-        wait_until(lambda: self.cluster.ctl("join", f"2=127.0.0.1:{port}", "--wait").returncode == 0, "half of the shards have moved")
+        wait_until(lambda: self.cluster.ctl("join", f"2={address}", "--wait").returncode == 0, "half of the shards have moved")
         self.worker(2)
         out, errors = run.communicate(timeout=100)
         self.assertEqual(run.returncode, 0, out + errors)

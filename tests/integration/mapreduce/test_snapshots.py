@@ -17,7 +17,7 @@ from jobs import BIN, BUILD, SOURCE, Jobs, main, wait_until
 
 # isort: split
 from checks import keywords
-from cluster import CLUSTER, Cluster, free_ports
+from cluster import CLUSTER, Cluster
 
 os.environ["SHARDKV_LIBRARY"] = os.path.join(BUILD, "lib", "libshardkv.so.0")
 sys.path.insert(0, os.path.join(SOURCE, "client", "python"))
@@ -56,9 +56,10 @@ class Bank(Jobs):
 
     def setUp(self) -> None:
         super().setUp()
-        self.port, self.metrics_port = free_ports(2)
-        self.start_group_2()
-        wait_until(lambda: self.cluster.ctl("join", f"2=127.0.0.1:{self.port}", "--wait").returncode == 0, "group 2 has joined")
+        [self.second] = self.cluster.new_group(2)
+        self.second.metrics = self.cluster.new_address(2, 1)
+        self.second.start()
+        self.cluster.join(2, seconds=60)
         self.db = self.enterContext(shardkv.connect(self.cluster.controllers, cluster=CLUSTER, timeout=30))
         self.db.txn(*(shardkv.then_put(account(i), f"{PADDING},{BALANCE}") for i in range(ACCOUNTS)))
         with open(self.path("balances.sh"), "w", encoding="ascii") as file:
@@ -68,23 +69,13 @@ class Bank(Jobs):
 
     # ---- the cluster ----
 
-    def start_group_2(self) -> None:
-        self.cluster.start("g2", "shardkv", "--group", "2", "--id", "1", "--peers", f"1=127.0.0.1:{self.port}",
-                           f"--metrics=127.0.0.1:{self.metrics_port}")
-
-    def stop_group_2(self) -> None:
-        """Not with SIGKILL: replaying the log could restore its views."""
-        process = self.cluster.processes.pop("g2")
-        process.terminate()
-        process.wait()
-
     def restart_group_2(self) -> None:
-        self.stop_group_2()
-        self.start_group_2()
+        self.second.stop()  # not with SIGKILL: replaying the log could restore its views
+        self.second.start()
 
     def views_of_group_2(self) -> int:
         opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-        with opener.open(f"http://127.0.0.1:{self.metrics_port}/metrics", timeout=20) as page:
+        with opener.open(f"http://{self.second.metrics}/metrics", timeout=20) as page:
             return int(re.findall(r"^shardkv_rocksdb_views\S* (\d+)", page.read().decode(), re.MULTILINE)[0])
 
     def wait_for_unpin(self) -> None:
@@ -181,7 +172,7 @@ class Bank(Jobs):
         def outcome() -> str:
             return str(json.loads(self.job("status", job, "--json"))["state"])
 
-        wait_until(lambda: outcome() in ("done", "failed"), "the job has ended", 100)
+        wait_until(lambda: outcome() in ("done", "failed"), "the job has ended", seconds=100)
         self.assertEqual(outcome(), "done", self.job("logs", job))
         self.check_total(int(balance) for balance in self.output().values())
 
@@ -238,7 +229,7 @@ class Bank(Jobs):
         written = {path: os.stat(path).st_mtime_ns for path in glob.glob(self.path("backup", "shard-*"))}
         export = self.stalled_export("--timeout=10m")
         self.ctl("leave", "2", "--wait")
-        self.stop_group_2()
+        self.second.stop()
         self.check_export("{" + self.finish(export)[0])
         draw = random.Random(1)
         for _ in range(8):

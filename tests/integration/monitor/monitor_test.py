@@ -14,8 +14,8 @@ import sys
 import threading
 
 import grpc
-from cluster import Cluster, until
 from exposition import check_histograms, check_names, parse, value
+from fixture import DEADLINE_S, MonitoredCluster, until
 from grpc_tools import Health, Reflection, call, classes_of
 
 PUTS, GETS, LONE = 3000, 500, 25
@@ -25,8 +25,8 @@ PROTO = f"{SOURCE}/proto"
 
 def refused_addresses(cluster):
     """A wrong or used address ends the start, with one line that names the flag."""
-    for address, code in (("nonsense", 2), ("127.0.0.1:70000", 2), (cluster.controller, 3), ("192.0.2.1:9", 3)):
-        for program, more in (("shardctrler", []), ("shardkv", ["--group", "9", "--controllers", cluster.controller])):
+    for address, code in (("nonsense", 2), ("127.0.0.1:70000", 2), (cluster.controllers, 3), ("192.0.2.1:9", 3)):
+        for program, more in (("shardctrler", []), ("shardkv", ["--group", "9", "--controllers", cluster.controllers])):
             done = subprocess.run(
                 [f"{BINARIES}/{program}", "--cluster", "monitor", "--id", "1", "--listen", "127.0.0.1:0", "--data",
                  f"{cluster.work}/refused-{program}", "--metrics", address, "--insecure", *more],
@@ -38,7 +38,7 @@ def refused_addresses(cluster):
 def scrape_all(cluster, sums_hold=True):
     """Every server's families, judged."""
     told = {}
-    for name, server in cluster.servers.items():
+    for name, server in cluster.named.items():
         text = server.scrape()
         told[name] = parse(text)
         check_names(told[name])
@@ -71,12 +71,12 @@ def counts_are_right(cluster):
     scraper = threading.Thread(target=scrape_on)
     scraper.start()
     try:
-        cluster.ctl("load", "-", text="".join(f'{{"key":"k{i}","value":"v{i}"}}\n' for i in range(PUTS)))
+        cluster.succeed("load", "-", text="".join(f'{{"key":"k{i}","value":"v{i}"}}\n' for i in range(PUTS)))
         for i in range(LONE):
-            cluster.ctl("put", f"lone{i}", "x")
-        cluster.ctl("append", "lone0", "y")
-        cluster.ctl("delete", "lone1")  # which also looks whether it is there
-        assert cluster.ctl("get", "lone0").strip() == "xy"
+            cluster.succeed("put", f"lone{i}", "x")
+        cluster.succeed("append", "lone0", "y")
+        cluster.succeed("delete", "lone1")  # which also looks whether it is there
+        assert cluster.succeed("get", "lone0").strip() == "xy"
     finally:
         loaded.set()
         scraper.join()
@@ -109,12 +109,12 @@ def unary_calls_are_counted(cluster, leader):
     classes = classes_of([file])
     (put,) = [method for service in file.service if service.name == "Kv" for method in service.method if method.name == "Put"]
     request, reply = classes(put.input_type[1:]), classes(put.output_type[1:])
-    before = parse(cluster.servers[leader].scrape())
+    before = parse(cluster.named[leader].scrape())
     with grpc.insecure_channel(address) as channel:
         for i in range(LONE):
             assert call(channel, "shardkv.v1.Kv/Put", request(key=b"u%d" % i, value=b"v"), reply).header.code == 0
         assert call(channel, "shardkv.v1.Kv/Put", request(key=b"", value=b"v"), reply).header.code != 0
-    after = parse(cluster.servers[leader].scrape())
+    after = parse(cluster.named[leader].scrape())
     grown = {outcome: value(after, "shardkv_rpc_calls_total", method="shardkv.v1.Kv/Put", outcome=outcome)
              - value(before, "shardkv_rpc_calls_total", method="shardkv.v1.Kv/Put", outcome=outcome) for outcome in ("OK", "INVALID")}
     assert grown == {"OK": LONE, "INVALID": 1}, grown
@@ -124,7 +124,7 @@ def unary_calls_are_counted(cluster, leader):
 
 def reload_drops_no_call(cluster, leader):
     """SIGHUP again and again under a client that tries nothing twice."""
-    server = cluster.servers[leader]
+    server = cluster.named[leader]
     classes = classes_of([Reflection(PROTO, cluster.addresses[leader], "v1").file(file_containing_symbol="shardkv.v1.Kv")])
     request, reply = classes("shardkv.v1.PutRequest"), classes("shardkv.v1.WriteResponse")
     done = 0
@@ -138,7 +138,7 @@ def reload_drops_no_call(cluster, leader):
                 nonlocal done
                 assert call(channel, "shardkv.v1.Kv/Put", request(key=b"r%d" % done, value=b"v"), reply).header.code == 0
                 done += 1
-                return server.count_logged(f"reload.done log_level={level}") == (round_ + 1) // 2
+                return server.log_path.read_text().count(f"reload.done log_level={level}") == (round_ + 1) // 2
 
             until(f"reload {round_} is done", put_and_look)
     assert done >= 10 and server.process.poll() is None
@@ -148,7 +148,7 @@ def states_are_right(cluster, told):
     """One leads each group, everybody is sound, all shards are served; and what is known of the machine is there."""
     for number in (1, 2):
         assert in_group(told, number, "shardkv_raft_is_leader", group=str(number)) == 1
-        assert in_group(told, number, "shardkv_raft_has_leader") == len(cluster.group(number))
+        assert in_group(told, number, "shardkv_raft_has_leader") == len(cluster.groups[number])
     assert value(told["c1"], "shardkv_raft_is_leader", group="0") == 1
     for name, families in told.items():
         version = subprocess.run([f"{BINARIES}/shardkv", "--version"], capture_output=True, text=True, check=True).stdout.split()[1]
@@ -168,12 +168,12 @@ def states_are_right(cluster, told):
     assert value(told[leader], "shardkv_raft_election_total") >= 1
     assert value(told[leader], "shardkv_raft_commit_index") > 0
     until("nothing waits to be committed",
-          lambda: list(parse(cluster.servers[leader].scrape())["shardkv_raft_commit_lag_entries"].samples.values()) == [0])
+          lambda: list(parse(cluster.named[leader].scrape())["shardkv_raft_commit_lag_entries"].samples.values()) == [0])
     return leader
 
 
 def moves_are_counted(cluster):
-    cluster.ctl("join", f"2={cluster.addresses['g2-1']}", "--wait")
+    cluster.succeed("join", f"2={cluster.addresses['g2-1']}", "--wait")
     told = until("the shards are told where they are", lambda: settled(cluster))
     assert value(told["g2-1"], "shardkv_move_installed_total") == 4
     assert value(told["g2-1"], "shardkv_move_rows_total") > 0
@@ -188,23 +188,21 @@ def settled(cluster):
 
 def keys_are_counted(cluster):
     """By the scrub; a server that has just begun looks at what that found at once."""
-    cluster.ctl("scrub", "--wait")
-    servers = [cluster.servers[name] for name in ("g1-1", "g2-1")]
+    cluster.succeed("scrub", "--wait")
+    servers = [cluster.named[name] for name in ("g1-1", "g2-1")]
     for server in servers:
-        server.end(signal.SIGTERM)
+        server.stop(timeout=DEADLINE_S)
         server.start()
-    keys = int(cluster.ctl("count"))
+    keys = int(cluster.succeed("count"))
     until("all keys are told", lambda: sum(value(parse(each.scrape()), "shardkv_shard_keys") for each in servers) == keys)
 
 
 def slow_call_is_told_in_json(cluster):
     """With the caller's trace, and where the time went."""
     trace = "4bf92f3577b34da6a3ce929d0e0e4736"
-    server, address = cluster.servers["g2-1"], cluster.addresses["g2-1"]
-    plain = server.command
-    server.end(signal.SIGTERM)
-    server.command = [*plain, "--log-format=json", "--slow=1us"]
-    server.start()
+    server, address = cluster.named["g2-1"], cluster.addresses["g2-1"]
+    server.stop(timeout=DEADLINE_S)
+    server.start("--log-format=json", "--slow=1us")
     until("it leads again", lambda: server.logged('"role":"leader"'))
     classes = classes_of([Reflection(PROTO, address, "v1").file(file_containing_symbol="shardkv.v1.Kv")])
     request, reply = classes("shardkv.v1.PutRequest"), classes("shardkv.v1.WriteResponse")
@@ -218,8 +216,7 @@ def slow_call_is_told_in_json(cluster):
 
         line = json.loads(until("a slow put is told", put_and_look)[0])
     assert line["event"] == "call.slow" and line["trace"] == trace and line["method"].endswith("Kv/Put"), line
-    server.end(signal.SIGTERM)
-    server.command = plain
+    server.stop(timeout=DEADLINE_S)
     server.start()
     until("it leads again", lambda: server.logged("role=leader"))
 
@@ -285,14 +282,14 @@ def health_follows_the_group(cluster, leader):
         assert health.check(server, "shardkv.v1.Admin") == "SERVING", name
         assert health.check(server, "nobody.v1.None") == "NOT_FOUND", name
     assert health.check(address, "shardkv.v1.Kv") == "SERVING"
-    assert health.check(cluster.controller, "shardkv.v1.Kv") == "NOT_FOUND"
-    followers = [server for server in cluster.group(1) if server.name != leader]
+    assert health.check(cluster.controllers, "shardkv.v1.Kv") == "NOT_FOUND"
+    followers = [server for server in cluster.groups[1] if server.name != leader]
     with grpc.insecure_channel(address) as channel:
         assert next(health.watch(channel, "nobody.v1.None")) == "SERVICE_UNKNOWN"
         told = health.watch(channel, "shardkv.v1.Kv")
         assert next(told) == "SERVING"
         for server in followers:
-            server.end(signal.SIGKILL)
+            server.kill()
         assert next(told) == "NOT_SERVING"
         assert health.check(address) == "NOT_SERVING"
         assert health.check(address, "grpc.health.v1.Health") == "SERVING"  # for whoever restarts what hangs
@@ -301,20 +298,19 @@ def health_follows_the_group(cluster, leader):
         assert next(told) == "SERVING"
         until("all serve again", lambda: all(health.check(server) == "SERVING" for server in cluster.addresses.values()))
         # Whoever is told to stop says so before it ends, and ends in order.
-        assert cluster.servers[leader].end(signal.SIGTERM) == 0
+        assert cluster.named[leader].stop(timeout=DEADLINE_S) == 0
         assert next(told) == "NOT_SERVING"
-        cluster.servers[leader].start()
+        cluster.named[leader].start()
 
 
 def main():
     if not shutil.which("promtool"):
         print("SKIP: 'promtool check metrics', because promtool is not installed", flush=True)
-    with Cluster(BINARIES) as cluster:
-        cluster.start()
-        until("the controller leads", lambda: cluster.servers["c1"].logged("role=leader"))
+    with MonitoredCluster(BINARIES) as cluster:
+        until("the controller leads", lambda: cluster.named["c1"].logged("role=leader"))
         refused_addresses(cluster)
-        until("group 1 has a leader", lambda: any(server.logged("role=leader") for server in cluster.group(1)))
-        cluster.ctl("join", f"1={','.join(cluster.addresses[f'g1-{i}'] for i in (1, 2, 3))}", "--wait")
+        until("group 1 has a leader", lambda: any(server.logged("role=leader") for server in cluster.groups[1]))
+        cluster.succeed("join", f"1={','.join(cluster.addresses[f'g1-{i}'] for i in (1, 2, 3))}", "--wait")
         leader = states_are_right(cluster, counts_are_right(cluster))
         unary_calls_are_counted(cluster, leader)
         reload_drops_no_call(cluster, leader)

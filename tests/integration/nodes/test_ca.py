@@ -2,11 +2,12 @@
 import json
 import secrets
 import shutil
-import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
 from fixture import NodesTest, main
 from nodes import wait_for
+from processes import spawn
+from servers import server_command
 from test_security import tls_flags
 
 
@@ -182,9 +183,8 @@ class Ca(NodesTest):
             # A client talks to a server at that host only if it has the node's certificate.
             address, log = f"{host}:7490", cluster.work / "server.log"
             for flags, timeout, code in ((node, "30s", 0), (worker, "3s", 6)):
-                with log.open("ab") as output, subprocess.Popen(
-                        [f"{cluster.bin}/shardctrler", "--id=1", "--cluster=other", "--shards=4", f"--peers=1={address}", f"--listen={address}",
-                         f"--data={cluster.work}/server", *flags], stderr=output) as server:
+                command = server_command(cluster.bin, 0, 1, cluster.work / "server", {1: address})
+                with spawn([*command, "--cluster=other", "--shards=4", f"--listen={address}", *flags], None, log) as server:
                     done = cluster.run(f"--controllers={address}", *tls_flags(cluster.profile, "root"), "query", f"--timeout={timeout}")
                     exit_code = server.poll()
                     server.kill()

@@ -94,7 +94,5 @@ class BackupCase(unittest.TestCase):
     def lose_snapshots(self):
         for number in (1, 2, 3):
             for group in (1, 2):
-                process = self.cluster.processes[f"g{group}r{number}"]
-                process.terminate()  # after SIGKILL, replaying the log could restore the views
-                process.wait()
-                self.cluster.start_member(group, number)
+                self.cluster.server(group, number).stop()  # after SIGKILL, replaying the log could restore the views
+                self.cluster.server(group, number).start()

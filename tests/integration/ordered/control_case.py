@@ -1,12 +1,11 @@
 """One controller and two groups of one replica each, whose disks a test can copy, revert or lose."""
 import json
 import os
-import shutil
 import unittest
 
 import ordered
-from cluster import Cluster
-from two_groups import BIN_DIR
+from cluster import BIN_DIR, Cluster
+from servers import addresses
 
 import shardkv
 
@@ -15,30 +14,20 @@ KEYS = [f"o/{letter}" for letter in "adhmqtx"] + ["hashed"]
 
 class ControlCase(unittest.TestCase):
     def setUp(self):
-        self.cluster = Cluster(BIN_DIR, groups=False, shards=4)
-        self.addCleanup(self.cluster.__exit__)
-        for name in "c12":
-            self.start(name, *(["--new-group"] if name == "c" else []))
+        self.cluster = Cluster(BIN_DIR, groups=(1, 1), shards=4)
+        self.addCleanup(self.cluster.close)
+        self.cluster.controller.start("--new-group")
+        for group in 1, 2:
+            self.cluster.start_group(group)
         ordered.ctl(self.cluster, "query")
-        self.ctl("join", f"1={self.cluster.replicas[1]}", f"2={self.cluster.replicas[2]}", "--wait", "--timeout=25s")
-
-    def start(self, name, *flags):
-        if name == "c":
-            self.cluster.start(name, "shardctrler", "--id=1", f"--peers=1={self.cluster.controllers}", "--shards=4", *flags)
-        else:
-            self.cluster.start(name, "shardkv", f"--group={name}", "--id=1", f"--peers=1={self.cluster.replicas[int(name)]}")
-
-    def kill(self, name):
-        self.cluster.processes[name].kill()
-        self.cluster.processes[name].wait()
+        self.ctl("join", *(f"{server.group}={server.address}" for server in self.cluster.data_servers()), "--wait", "--timeout=25s")
 
     def path(self, name):
         return os.path.join(self.cluster.work, name)
 
     def lose_controller(self):
-        self.kill("c")
-        shutil.rmtree(self.path("c"))
-        self.start("c", "--new-group")
+        self.cluster.controller.kill(wipe=True)
+        self.cluster.controller.start("--new-group")
         ordered.ctl(self.cluster, "query")
 
     def ctl(self, *arguments, code=0, stdin=""):
@@ -66,6 +55,6 @@ class ControlCase(unittest.TestCase):
 
     def repair(self, *arguments, code=0):
         """Runs `config restore` or `config rebuild`, and confirms it unless a shard would be lost."""
-        arguments = ("config", *arguments, "--from=" + ",".join(self.cluster.replicas[1:]), "--timeout=20s")
+        arguments = ("config", *arguments, "--from=" + addresses(self.cluster.data_servers()), "--timeout=20s")
         plan = json.loads(self.ctl(*arguments, "--dry-run", "--json").stdout)
         return self.ctl(*arguments, stdin=f"config {plan['config']}\n", code=code)

@@ -7,6 +7,7 @@ import unittest
 import ordered
 from cluster import wait_until
 from control_case import KEYS, ControlCase
+from servers import addresses
 
 
 class LostState(ControlCase):
@@ -17,23 +18,23 @@ class LostState(ControlCase):
         self.write(b"1")
 
     def copy_group(self):
-        self.kill("1")
-        shutil.copytree(self.path("1"), self.path("copy"))
-        self.start("1")
+        self.cluster.server(1).kill()
+        shutil.copytree(self.cluster.server(1).data, self.path("copy"))
+        self.cluster.server(1).start()
 
     def revert_group(self, recover=True, lose_controller=True):
-        self.kill("1")
+        self.cluster.server(1).kill()
         if lose_controller:
             self.lose_controller()
-        shutil.rmtree(self.path("1"))
-        shutil.move(self.path("copy"), self.path("1"))
+        shutil.rmtree(self.cluster.server(1).data)
+        shutil.move(self.path("copy"), self.cluster.server(1).data)
         if recover:
-            subprocess.run([f"{self.cluster.bin_dir}/shardkv", "recover", f"--data={self.path('1')}", "--confirm=recover"],
+            subprocess.run([f"{self.cluster.bin_dir}/shardkv", "recover", f"--data={self.cluster.server(1).data}", "--confirm=recover"],
                            check=True, capture_output=True, timeout=60)
-        self.start("1")
+        self.cluster.server(1).start()
 
         def has_applied():
-            status = json.loads(self.cluster.ctl("health", self.cluster.replicas[1], "--json").stdout)
+            status = json.loads(self.cluster.ctl("health", self.cluster.server(1).address, "--json").stdout)
             return status.get("role") == "leader" and status["applied"] == status["log_last"]
         wait_until(has_applied, "group 1 has replayed its log")
 
@@ -121,9 +122,9 @@ class LostState(ControlCase):
         ordered.move(self.cluster, "o/m")
         ordered.merge(self.cluster, "o/m")
         self.revert_group(lose_controller=False)
-        wait_until(lambda: "which is lost" in str(self.cluster.ctl("health", self.cluster.replicas[1], "--json")),
+        wait_until(lambda: "which is lost" in str(self.cluster.ctl("health", self.cluster.server(1).address, "--json")),
                    "group 1 refuses the merge")
-        rebuild = ("config", "rebuild", "--force", "--from=" + ",".join(self.cluster.replicas[1:]), "--timeout=4s")
+        rebuild = ("config", "rebuild", "--force", "--from=" + addresses(self.cluster.data_servers()), "--timeout=4s")
         phrase = self.cluster.ctl(*rebuild, stdin="").stderr.split("Type '")[1].split("'")[0]
         self.assertIn("without 1 shard", phrase)
         self.assertIn("keys from 'o/m' up to 'o0'", self.ctl(*rebuild, stdin=phrase + "\n").stdout)
@@ -145,12 +146,12 @@ class LostState(ControlCase):
 class Fence(ControlCase):
     def test_unseen_key_and_timeout_remove_the_fence(self):
         self.write(b"1")
-        self.kill("2")  # so that shardctl's own scan fails
+        self.cluster.server(2).kill()  # so that shardctl's own scan fails
         self.assertIn("not empty", self.ctl("ordered", "add", "o/", code=1).stderr)
         self.ctl("ordered", "add", "p/", "--wait-timeout=8s", code=3)
         wait_until(lambda: "adding" not in self.listed(), "the fence ends")
         self.assertEqual([event["kind"] for event in self.listed()["history"]], ["add-not-empty", "add-timed-out"])
-        self.start("2")
+        self.cluster.server(2).start()
         self.assertEqual(self.read(), dict.fromkeys(KEYS, b"1"))
 
 

@@ -47,10 +47,10 @@ class Merges(ControlCase):
         client = self.enterContext(self.connect())
         keys = ("o/4", "o/7")
         client.put_many(dict.fromkeys(keys, "v"), ttl=3600)
-        group = str(ordered.range_of(self.cluster, "o/7").group)
-        self.kill(group)
+        group = ordered.range_of(self.cluster, "o/7").group
+        self.cluster.server(group).kill()
         time.sleep(8)
-        self.start(group)
+        self.cluster.server(group).start()
         ordered.move(self.cluster, "o/7")
         self.assertIn("TTL clocks", self.ctl("ordered", "merge", "o/6", code=2).stderr)
 

@@ -4,8 +4,8 @@ import time
 import unittest
 
 import ordered
-from secured_cluster import eventually
 from tenants import HANG_S, TenantCase
+from waiting import eventually
 
 import shardkv
 

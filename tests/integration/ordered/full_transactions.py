@@ -100,12 +100,12 @@ class Transactions(unittest.TestCase):
         self.assertEqual(child.stdout.readline(), b"connected\n")
         child.send_signal(signal.SIGSTOP)
         wait_until(lambda: is_stopped(child.pid), "the clients have stopped")
-        cluster.kill_controller()  # closes their config watches
-        cluster.start_controller()
+        cluster.controller.kill()  # closes their config watches
+        cluster.controller.start()
         for change, key in (ordered.split, "s/m"), (ordered.move, "s/m"), (ordered.merge, "t/m"), (ordered.add, "u/"):
             change(cluster, key)
-        cluster.kill_controller()
-        self.addCleanup(cluster.start_controller)
+        cluster.controller.kill()
+        self.addCleanup(cluster.controller.start)
         child.send_signal(signal.SIGCONT)
         child.communicate(b"\n", timeout=300)
         self.assertEqual(child.returncode, 0)

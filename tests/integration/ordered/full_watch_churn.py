@@ -12,7 +12,7 @@ KEYS = [b"o/%d" % i for i in range(10)] + [b"o-hashed"]
 
 
 class WatchChurn(WatchCase):
-    cluster_class = TwoGroups
+    replica_flags = ()
 
     def run_round(self):
         start = len(self.written)

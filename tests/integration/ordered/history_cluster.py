@@ -6,10 +6,9 @@ import subprocess
 import tempfile
 
 import grpc
-from cluster import Cluster, free_ports
+from cluster import BIN_DIR, Cluster
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 from key_value_api import OPTIONS, PROTO_DIR
-from two_groups import BIN_DIR, TwoGroups
 
 RECENT_CONFIGS = 4096
 KEYS = [f"key{i}" for i in range(12)]
@@ -27,42 +26,31 @@ def controller_methods():
 
 
 class HistoryCluster(Cluster):
-    must = TwoGroups.must
-
-    def __init__(self, bin_dir=BIN_DIR):
-        super().__init__(bin_dir, groups=False, shards=4)
-        self.addresses = {group: f"127.0.0.1:{port}" for group, port in enumerate(free_ports(4), 1)}
+    def __init__(self, bin_dir=BIN_DIR, **options):
+        super().__init__(bin_dir, groups=(), shards=4, **options)
         self.methods = controller_methods()
         self.channel = grpc.insecure_channel(self.controllers, OPTIONS)
 
     def start_controller(self):
-        self.start("c", "shardctrler", "--id", "1", "--peers", f"1={self.controllers}", "--shards", str(self.shards))
+        self.controller.start()
         self.must("query")
 
     def replace_controller(self):
-        self.stop("c")
-        shutil.rmtree(self.path("c"))
+        self.controller.stop()
+        shutil.rmtree(self.controller.data)
         self.start_controller()
-
-    def start_group(self, group):
-        self.start(f"g{group}", "shardkv", "--group", str(group), "--id", "1", "--peers", f"1={self.addresses[group]}")
 
     def join(self, *groups):
         for group in groups:
             self.start_group(group)
-        self.must("join", *(f"{group}={self.addresses[group]}" for group in groups), "--wait")
-
-    def stop(self, name):
-        process = self.processes.pop(name)
-        process.terminate()
-        process.wait()
+        super().join(*groups)
 
     def path(self, name):
         return os.path.join(self.work, name)
 
     def copy_disk(self, source, destination):
-        shutil.rmtree(self.path(destination), ignore_errors=True)
-        shutil.copytree(self.path(source), self.path(destination))
+        shutil.rmtree(destination, ignore_errors=True)
+        shutil.copytree(source, destination)
 
     def call(self, method, **fields):
         request, response = self.methods[method]

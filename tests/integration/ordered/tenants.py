@@ -4,15 +4,13 @@ import functools
 import subprocess
 import tempfile
 import unittest
-from pathlib import Path
-from types import SimpleNamespace
 
 import grpc
 import ordered
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 from key_value_api import PROTO_DIR, KeyValue
-from redis_gateway import BIN_DIR, Gateway
-from secured_cluster import HANG_S, Cluster
+from redis_gateway import Gateway
+from secured_cluster import HANG_S, SecuredCluster
 
 
 @functools.cache
@@ -25,24 +23,11 @@ def messages():
     return message_factory.MessageFactory(pool)
 
 
-class TenantCluster(Cluster):
-    def run(self, *arguments, user="root"):
-        return subprocess.run([self.bin_dir / "shardctl", *arguments], cwd=self.dir, env=self.environment(user),
-                              capture_output=True, text=True, check=False, timeout=2 * HANG_S)
-
-
 class TenantCase(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        directory = Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
-        cluster = cls.cluster = cls.enterClassContext(contextlib.closing(TenantCluster(directory, Path(BIN_DIR).resolve(), "")))
-        cls.servers = [cluster.new_group(group, 1)[0] for group in range(3)]
-        cluster.controllers = cls.servers[:1]
-        cls.servers[0].start()
-        for server in cls.servers[1:]:
-            cluster.join([server])
-        cluster.ctl("user add root --role=admin")
-        cluster.ctl("auth enable")
+        cls.cluster = cls.enterClassContext(SecuredCluster(groups=(1, 1), authorization=True))
+        cls.servers = cls.cluster.servers()
 
     def add_user(self, user, prefix):
         self.cluster.issue(user)
@@ -65,7 +50,7 @@ class TenantCase(unittest.TestCase):
         return self.enterContext(self.cluster.connect(user))
 
     def gateway(self):
-        return self.enterContext(Gateway(SimpleNamespace(environment=self.cluster.environment("nobody"))))
+        return self.enterContext(Gateway(self.cluster, user="nobody"))
 
     def api(self, user, group):
         files = [(self.cluster.dir / name).read_bytes() for name in ("ca.pem", f"{user}.key", f"{user}.pem")]

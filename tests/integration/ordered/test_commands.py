@@ -48,12 +48,12 @@ class Commands(ControlCase):
         self.assertEqual(self.read(), dict.fromkeys(KEYS, b"1"))
 
     def test_fence_ends_without_shardctl(self):
-        self.kill("2")
+        self.cluster.server(2).kill()
         self.ctl("ordered", "add", "o/", "--wait-timeout=1s", code=3)
         self.assertEqual(self.listed()["adding"], "o/")
-        self.kill("c")
-        self.start("2")
-        self.start("c")
+        self.cluster.controller.kill()
+        self.cluster.server(2).start()
+        self.cluster.controller.start()
         wait_until(lambda: "adding" not in self.listed(), "the fence ends")
         self.assertEqual(self.starts(), ["o/"])
 

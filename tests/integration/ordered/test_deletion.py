@@ -44,10 +44,8 @@ class Deletion(unittest.TestCase):
 
     def test_write_auditing_prevents_tombstones(self):
         with HistoryCluster() as cluster:
-            address = cluster.addresses[1]
-            cluster.start("g1", "shardkv", "--group=1", "--id=1", f"--peers=1={address}", "--audit-writes",
-                          "--audit-log", cluster.path("audit"))
-            cluster.must("join", f"1={address}", "--wait")
+            cluster.replica_flags = ["--audit-writes", "--audit-log", cluster.path("audit")]
+            cluster.join(1)
             ordered.add(cluster, "o/")
             with shardkv.connect(cluster.controllers, cluster=CLUSTER, timeout=60) as db:
                 db.put_many(dict.fromkeys(KEYS[:600], b"v"))

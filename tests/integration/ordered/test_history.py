@@ -1,5 +1,4 @@
 """A cluster whose config numbers are beyond the former ceiling."""
-import pathlib
 import unittest
 
 from history_cluster import HistoryCluster
@@ -13,7 +12,7 @@ class History(unittest.TestCase):
         cluster.must("move", str(cluster.shard_of(2)), "1", "--wait")
         cluster.jump(1_000_000)
         cluster.join(3)
-        self.assertLess(pathlib.Path(cluster.path("g3.log")).read_text().count("config.applied"), 20)
+        self.assertLess(cluster.server(3).log().count("config.applied"), 20)
         self.assertEqual(cluster.values(), {"kept"})
 
         gone = "was truncated; the controllers keep the configs from 999999 on"
@@ -24,7 +23,7 @@ class History(unittest.TestCase):
 
         cluster.must("config", "save", cluster.path("saved"))
         for repair in (("restore", cluster.path("saved")),
-                       ("rebuild", "--from", ",".join(cluster.addresses[group] for group in (1, 2, 3)))):
+                       ("rebuild", "--from", ",".join(cluster.server(group).address for group in (1, 2, 3)))):
             cluster.replace_controller()
             cluster.repair_configs(*repair)
             cluster.must("move", "0", str(cluster.latest().owners[0] % 3 + 1), "--wait")

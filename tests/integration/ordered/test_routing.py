@@ -10,11 +10,10 @@ import struct
 import subprocess
 import sys
 import unittest
-import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
 import ordered
-from cluster import CLUSTER, free_ports, is_stopped, wait_until
+from cluster import CLUSTER, is_stopped, wait_until
 from key_value_api import KeyValue
 from two_groups import TwoGroups
 
@@ -36,26 +35,11 @@ assert db[5].get("stale2/a", max_staleness=0.001).value in (b"v", b"v2")
 
 class Measured(TwoGroups):
     def __init__(self):
-        super().__init__()
-        self.exporters = []
-
-    def start(self, name, program, *arguments):
-        if program == "shardkv":
-            self.exporters.append(f"127.0.0.1:{free_ports(1)[0]}")
-            arguments += ("--metrics", self.exporters[-1])
-        super().start(name, program, *arguments)
+        super().__init__(metrics=True)
 
     def scan_calls(self):
-        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-        text = "".join(opener.open(f"http://{address}/metrics", timeout=60).read().decode() for address in self.exporters)
+        text = "".join(server.scrape() for server in self.data_servers())
         return sum(map(int, re.findall(r'rpc_calls_total\{method="[^"]*Kv.Scan",outcome="ok"\} (\d+)', text, re.IGNORECASE)))
-
-    def kill_controller(self):
-        self.processes["c"].kill()
-        self.processes["c"].wait()
-
-    def start_controller(self):
-        self.start("c", "shardctrler", "--id", "1", "--peers", f"1={self.controllers}", "--shards", str(self.shards))
 
 
 def bytes_received_from(address):
@@ -198,13 +182,13 @@ class Routing(unittest.TestCase):
         self.assertEqual(child.stdout.readline(), b"connected\n")
         child.send_signal(signal.SIGSTOP)
         wait_until(lambda: is_stopped(child.pid), "the clients have stopped")
-        cluster.kill_controller()  # closes their config watches
-        cluster.start_controller()
+        cluster.controller.kill()  # closes their config watches
+        cluster.controller.start()
         self.make_ranges("stale/", "stale/m")
         self.make_ranges("stale2/")
         self.db.put_many(dict.fromkeys(["stale/a", "stale/x", "stale1", "stale2/a", "stale3"], "v"))
-        cluster.kill_controller()
-        self.addCleanup(cluster.start_controller)
+        cluster.controller.kill()
+        self.addCleanup(cluster.controller.start)
         child.send_signal(signal.SIGCONT)
         child.communicate(b"\n", timeout=120)
         self.assertEqual(child.returncode, 0)

@@ -11,7 +11,7 @@ class SavedHistory(unittest.TestCase):
         cluster.put_all("kept")
         cluster.must("move", str(cluster.shard_of(2)), "1", "--wait")
         cluster.replace_controller()
-        cluster.repair_configs("rebuild", "--from", ",".join(cluster.addresses[group] for group in (1, 2)))
+        cluster.repair_configs("rebuild", "--from", ",".join(cluster.server(group).address for group in (1, 2)))
         cluster.must("config", "save", cluster.path("saved"))
         cluster.replace_controller()
         cluster.repair_configs("restore", cluster.path("saved"))
@@ -22,12 +22,12 @@ class SavedHistory(unittest.TestCase):
         cluster = self.enterContext(HistoryCluster())
         cluster.join(1, 2, 3)
         cluster.put_all("kept")
-        cluster.stop("g3")  # it pins the first configs
+        cluster.server(3).stop()  # it pins the first configs
         cluster.lengthen(70)
         cluster.move(cluster.shard_of(1), 2)
         cluster.lengthen(190)
         cluster.must("config", "save", cluster.path("saved"), accept=lambda _: 70 not in cluster.saved())
-        cluster.stop("g2")
+        cluster.server(2).stop()
         applied_max = cluster.latest().number
         cluster.lengthen(130)
         cluster.must("config", "save", cluster.path("saved"))

@@ -18,12 +18,6 @@ TIMEOUT = 60
 HISTORY_BYTES = 1 << 20
 
 
-class SmallHistory(TwoGroups):
-    def start(self, name, program, *arguments):
-        flags = [f"--watch-history-size={HISTORY_BYTES}"] if program == "shardkv" else []
-        super().start(name, program, *arguments, *flags)
-
-
 def by_key(changes):
     values = collections.defaultdict(list)
     for key, value in changes:
@@ -38,11 +32,11 @@ def matches(scope, key):
 
 
 class WatchCase(unittest.TestCase):
-    cluster_class = SmallHistory
+    replica_flags = (f"--watch-history-size={HISTORY_BYTES}",)
 
     @classmethod
     def setUpClass(cls):
-        cls.cluster = cls.enterClassContext(cls.cluster_class(shards=4))
+        cls.cluster = cls.enterClassContext(TwoGroups(shards=4, replica_flags=cls.replica_flags))
 
     def setUp(self):
         self.db = self.connect()
@@ -161,7 +155,7 @@ class Watches(WatchCase):
     def watch_as_old_client(self, prefix):
         """Watches hash shard 0 without follows_ranges. Returns the encoded responses."""
         group = int(json.loads(self.cluster.must("query", "--json"))["owners"][0])
-        api = KeyValue(self.cluster.addresses[group][self.cluster.leader(group) - 1])
+        api = KeyValue(self.cluster.server(group, self.cluster.leader(group)).address)
         self.addCleanup(api.close)
         request = b"\x10\x01\x20\x01\x2a" + bytes([len(prefix)]) + prefix
         return api.channel.stream_stream("/shardkv.v1.Kv/Watch")(iter([request]), timeout=TIMEOUT)

@@ -5,46 +5,30 @@
 Needs PYTHONPATH and SHARDKV_LIBRARY.
 """
 import asyncio
-import contextlib
-import http.client
-import re
 import sys
 import unittest
 
 from checks import run_tests
-from cluster import Cluster, free_ports, wait_until
+from cluster import Cluster, wait_until
 
 import shardkv
-
-
-class MeteredCluster(Cluster):
-    metrics_ports = free_ports(3)
-
-    def start_replica(self, number):
-        self.start(f"r{number}", "shardkv", "--group=1", f"--id={number}", f"--peers={self.peers}",
-                   f"--metrics=127.0.0.1:{self.metrics_ports[number - 1]}")
-
-    def follower_reads(self):
-        total = 0
-        for port in self.metrics_ports:
-            with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=60)) as connection:
-                connection.request("GET", "/metrics")
-                total += int(re.search(rb"\nshardkv_follower_read_total (\d+)", connection.getresponse().read())[1])
-        return total
 
 
 class FollowerReads(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        cls.cluster = cls.enterClassContext(MeteredCluster(sys.argv[1]))
+        cls.cluster = cls.enterClassContext(Cluster(sys.argv[1], metrics=True))
+
+    def follower_reads(self):
+        return sum(server.metric("follower_read_total") for server in self.cluster.data_servers())
 
     def uses_followers(self, key, reads, **options):
         with shardkv.connect(self.cluster.controllers, reads=reads, timeout=60) as db:
             db.put("other", "")  # finds the leader
-            before = self.cluster.follower_reads()
+            before = self.follower_reads()
             for _ in range(8):
                 db.get(key, **options)
-            return self.cluster.follower_reads() > before
+            return self.follower_reads() > before
 
     def test_policy_selects_the_replicas(self):
         wait_until(lambda: not self.uses_followers("k", "leader"), "only the leader serves gets")

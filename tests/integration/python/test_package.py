@@ -33,9 +33,11 @@ os.environ["SHARDKV_LIBRARY"] = LIBRARY
 os.environ["PYTHONPATH"] = PACKAGE
 
 import shardkv  # noqa: E402  (found a moment ago)
+
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", "support", "python"))
 from checks import keywords  # noqa: E402
 from cluster import Cluster, free_ports, wait_until  # noqa: E402
+
 from shardkv import Code, NotDone, Unknown, VersionMismatch  # noqa: E402
 
 cluster: Cluster
@@ -568,7 +570,7 @@ class Failures(WithClient):
         asyncio.run(main())
 
     def test_nobody_owns_the_shard(self) -> None:
-        with Cluster(BIN_DIR, groups=False) as empty, shardkv.connect(empty.controllers) as db:
+        with Cluster(BIN_DIR, groups=()) as empty, shardkv.connect(empty.controllers) as db:
             with self.assertRaisesRegex(NotDone, "no leader") as caught:
                 db.put("a", "b", timeout=0.2)
             self.assertEqual(caught.exception.code, Code.UNAVAILABLE)

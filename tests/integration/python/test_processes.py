@@ -155,7 +155,7 @@ def application(environ, start_response):
 
 class Green(Processes):
     def test_every_feature_cooperates(self):
-        replicas = [str(process.pid) for name, process in self.cluster.processes.items() if name != "c"]
+        replicas = [str(server.process.pid) for server in self.cluster.data_servers()]
         for library in ("gevent", "eventlet"):
             for order in ("before", "after"):
                 with self.subTest(library=library, order=order):

@@ -49,19 +49,10 @@ def in_background(*steps):
 class Snapshots(unittest.TestCase):
     def setUp(self):
         self.cluster = self.enterContext(harness.Cluster(BIN_DIR, shards=SHARDS))
-        self.second = f"127.0.0.1:{harness.free_ports(1)[0]}"
-        self.start_second()
-        harness.wait_until(lambda: self.cluster.ctl("join", f"2={self.second}").returncode == 0, "group 2 joins")
+        [self.second] = self.cluster.start_group(2)
+        harness.wait_until(lambda: self.cluster.ctl("join", f"2={self.second.address}").returncode == 0, "group 2 joins")
         self.ctl("wait")
         self.db = self.enterContext(shardkv.connect(self.cluster.controllers, timeout=60))
-
-    def start_second(self):
-        self.cluster.start("second", "shardkv", "--group", "2", "--id", "1", "--peers", f"1={self.second}")
-
-    def stop_second(self, how=signal.SIGKILL):
-        process = self.cluster.processes.pop("second")
-        process.send_signal(how)
-        process.wait()
 
     def ctl(self, *arguments):
         done = self.cluster.ctl("--timeout=25s", *arguments)
@@ -115,9 +106,8 @@ class Snapshots(unittest.TestCase):
         with in_background(lease, lambda: self.db.put(keys[1], "x")):
             for _ in range(300):
                 self.db.snapshot(keys)
-        for name in self.cluster.processes:
-            with open(os.path.join(self.cluster.work, name + ".log"), encoding="utf-8") as log:
-                self.assertNotIn("txn.settled", log.read())
+        for server in self.cluster.servers():
+            self.assertNotIn("txn.settled", server.log())
 
     def test_values_that_change_and_exceed_one_message(self):
         keys = [f"{{large}}{i}" for i in range(3)]
@@ -176,13 +166,13 @@ class Snapshots(unittest.TestCase):
         self.db.get(keys[0])  # waits for FINISH
         with ThreadPoolExecutor(1) as pool:
             with self.cluster.stopped_group():
-                self.cluster.processes["second"].send_signal(signal.SIGCONT)
+                self.second.process.send_signal(signal.SIGCONT)
                 txn = pool.submit(self.db.txn, *(shardkv.then_put(key, "new") for key in keys))
                 harness.wait_until(lambda: self.is_locked(keys[0]), "the participant is prepared")
-                self.cluster.processes["second"].send_signal(signal.SIGKILL)
+                self.second.process.send_signal(signal.SIGKILL)
             txn.result()
-        self.stop_second()
-        self.start_second()
+        self.second.kill()
+        self.second.start()
         self.assertEqual([row.value for row in self.db.scan(consistent=True)], [b"new", b"new"])
 
     def is_locked(self, key):
@@ -214,8 +204,8 @@ class Snapshots(unittest.TestCase):
 
     def test_scan_whose_snapshot_is_gone_fails(self):
         scan, _ = self.open_long_scan()
-        self.stop_second(signal.SIGTERM)  # after a crash, the replay of the log would pin the view again
-        self.start_second()
+        self.second.stop()  # after a crash, the replay of the log would pin the view again
+        self.second.start()
         for _ in range(2):
             with self.assertRaises(shardkv.NotDone) as caught:
                 list(scan)
@@ -224,14 +214,14 @@ class Snapshots(unittest.TestCase):
     def test_scan_fails_when_its_group_has_left_and_stopped(self):
         scan, _ = self.open_long_scan()
         self.ctl("leave", "--wait", "2")
-        self.stop_second()
+        self.second.kill()
         with self.assertRaises(shardkv.NotDone) as caught:
             list(scan)
         self.assertEqual(caught.exception.code, shardkv.Code.SNAPSHOT_LOST)
 
     def test_scan_waits_for_a_silent_member(self):
         scan, keys = self.open_long_scan()
-        second = self.cluster.processes["second"]
+        second = self.second.process
         second.send_signal(signal.SIGSTOP)
         resume = threading.Timer(4, second.send_signal, [signal.SIGCONT])  # a group that has left gets 3 seconds
         resume.start()
@@ -241,7 +231,7 @@ class Snapshots(unittest.TestCase):
     def test_scan_of_one_shard_needs_no_other_group(self):
         self.move(2, 1)
         self.db.put("{cart}1", "x")
-        self.stop_second()
+        self.second.kill()
         self.assertEqual([row.key for row in self.db.scan(tag="cart", consistent=True)], [b"{cart}1"])
         with self.assertRaises(shardkv.NotDone):
             list(self.db.scan(consistent=True, timeout=0.5))

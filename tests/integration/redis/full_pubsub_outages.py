@@ -37,13 +37,13 @@ class Outages(TwoGatewaysTest):
 
     def restart_replicas(self):
         """A clean stop saves the applied state, so the restart discards the history of changes."""
-        members = {(group, number): self.cluster.processes[f"g{group}r{number}"] for group in (1, 2) for number in (1, 2, 3)}
-        for process in members.values():
-            process.terminate()
-        for process in members.values():
-            process.wait()
-        for member in members:
-            self.cluster.start_member(*member)
+        servers = self.cluster.data_servers()
+        for server in servers:
+            server.process.terminate()
+        for server in servers:
+            server.process.wait()
+        for server in servers:
+            server.start()
 
 
 if __name__ == "__main__":

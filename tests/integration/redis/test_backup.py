@@ -126,8 +126,7 @@ class Backup(unittest.TestCase):
             run_all(client, [("DEL", "fixed:large:set"), ("LTRIM", "fixed:large:list", 500, -500), ("PERSIST", "fixed:large:hash")])
             points.append(self.record(gateway, take_backup))
             self.assertEqual([bool(backup["parent"]) for backup in listing()["backups"]], [False, True])
-            command = ["setpriv", "--pdeathsig=KILL", f"{BIN_DIR}/shardctl", "backup", destination, "--follow"]
-            cluster.processes["follower"] = subprocess.Popen(command, env=cluster.environment, stdout=subprocess.DEVNULL)
+            cluster.spawn([f"{BIN_DIR}/shardctl", "backup", destination, "--follow"], stdout=subprocess.DEVNULL)
             await_journal()
             client("SELECT", 9)
             write_all_types(client, b"fixed:later:", 1000, EXPIRY_MS)

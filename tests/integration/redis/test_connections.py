@@ -189,8 +189,8 @@ class Process(GatewayTest):
         Path(self.gateway.work, "log").touch()
         pool = self.enterContext(ThreadPoolExecutor())  # the gateway is killed when this thread exits
         with contextlib.ExitStack() as outage:
-            outage.callback(cluster.processes["c"].send_signal, signal.SIGCONT)
-            cluster.processes["c"].send_signal(signal.SIGSTOP)
+            outage.callback(cluster.controller.process.send_signal, signal.SIGCONT)
+            cluster.controller.process.send_signal(signal.SIGSTOP)
             started = pool.submit(self.enterContext, self.gateway)
             self.gateway.await_log("redis.cluster_unreachable")
             self.assertRaises(ConnectionRefusedError, self.connect)

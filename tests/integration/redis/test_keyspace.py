@@ -1,26 +1,16 @@
 """SCAN, KEYS, DBSIZE, RANDOMKEY and FLUSH, with several gateways and with restricted users."""
-import contextlib
-import tempfile
 import unittest
-from pathlib import Path
-from types import SimpleNamespace
 
-from redis_gateway import BIN_DIR, Error, Gateway
-from secured_cluster import Cluster, eventually
+from redis_gateway import Error, Gateway
+from secured_cluster import SecuredCluster
+from waiting import eventually
 
 PERMISSIONS = {"shop": ["readwrite redis:0:shop:"], "db0": ["readwrite redis:0:"], "mixed": ["read redis:", "readwrite redis:0:shop:"]}
 
 
 def setUpModule():
     global cluster, gateway, tokens
-    directory = Path(unittest.enterModuleContext(tempfile.TemporaryDirectory()))
-    cluster = unittest.enterModuleContext(contextlib.closing(Cluster(directory, Path(BIN_DIR).resolve(), probe="")))
-    cluster.controllers = cluster.new_group(0, 1)
-    cluster.controllers[0].start()
-    for group in (1, 2):
-        cluster.join(cluster.new_group(group, 1))
-    cluster.ctl("user add root --role=admin")
-    cluster.ctl("auth enable")
+    cluster = unittest.enterModuleContext(SecuredCluster(groups=(1, 1), authorization=True))
     for name, permissions in PERMISSIONS.items():
         cluster.ctl(f"role add {name}")
         for permission in permissions:
@@ -32,7 +22,7 @@ def setUpModule():
 
 
 def new_gateway():
-    return Gateway(SimpleNamespace(environment=cluster.environment("root")), "--allow-anonymous")
+    return Gateway(cluster, "--allow-anonymous")
 
 
 class Keyspace(unittest.TestCase):

@@ -1,19 +1,16 @@
 """TLS towards Redis clients, and AUTH with shardkv's users, permissions and quotas."""
-import contextlib
 import json
 import shutil
 import socket
 import ssl
-import tempfile
 import time
 import unittest
-from pathlib import Path
-from types import SimpleNamespace
 
 from page_rows import await_value
-from redis_gateway import BIN_DIR, Error, Gateway, encode, free_ports
-from secured_cluster import Cluster, eventually
+from redis_gateway import Error, Gateway, encode, free_ports
+from secured_cluster import SecuredCluster
 from server_checks import client_list, exchange, info, metric
+from waiting import eventually
 
 WRONGPASS = Error("WRONGPASS invalid username-password pair or user is disabled.")
 NOAUTH = Error("NOAUTH Authentication required.")
@@ -21,13 +18,8 @@ NOAUTH = Error("NOAUTH Authentication required.")
 
 def setUpModule():
     global cluster, replica, gateway, metrics_port, tokens
-    directory = Path(unittest.enterModuleContext(tempfile.TemporaryDirectory()))
-    cluster = unittest.enterModuleContext(contextlib.closing(Cluster(directory, Path(BIN_DIR).resolve(), probe="")))
-    cluster.controllers = cluster.new_group(0, 1)
-    cluster.controllers[0].start()
-    [replica] = cluster.new_group(1, 1)
-    replica.flags = [*replica.flags, "--audit-log=audit", "--audit-writes"]
-    cluster.join([replica])
+    cluster = unittest.enterModuleContext(SecuredCluster(replica_flags=["--audit-log=audit", "--audit-writes"]))
+    replica = cluster.server(1)
     for command in ("user add root --role=admin", "auth enable", "role add shop", "role grant-permission shop readwrite redis:0:shop:",
                     "role add view", "role grant-permission view read redis:"):
         cluster.ctl(command)
@@ -38,7 +30,7 @@ def setUpModule():
 
 
 def gateway_as(name, *flags):
-    return Gateway(SimpleNamespace(environment=cluster.environment(name)), *flags)
+    return Gateway(cluster, *flags, user=name)
 
 
 def add_user(name, role="shop"):
@@ -184,9 +176,9 @@ class Authentication(SecurityTest):
         server = self.enterContext(gateway_as("root", "--timeout=1s"))
         client = self.connect(server=server)
         eventually(lambda: client("AUTH", tokens["ann"]) == "OK")
-        cluster.controllers[0].kill()
+        cluster.controller.kill()
         self.addCleanup(cluster.await_rules)
-        self.addCleanup(cluster.controllers[0].start)
+        self.addCleanup(cluster.controller.start)
         client.send("AUTH", tokens["viewer"])
         eventually(lambda: self.connect(server=server)("AUTH", tokens["ann"]) == "OK")
         self.assert_error(client.read(), "^CLUSTERDOWN")

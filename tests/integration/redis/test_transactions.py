@@ -230,9 +230,11 @@ class Outcomes(unittest.TestCase):
         """The outage starts with the write itself, because the gateway may read before it writes."""
         port, value = free_ports(1)[0], b"starts the outage"
         proxy = self.enterContext(Tripwire(port, value))
-        cluster = self.enterContext(Cluster(BIN_DIR, groups=False))
-        cluster.start("r1", "shardkv", "--group=1", "--id=1", f"--peers=1={proxy.address}", f"--listen=127.0.0.1:{port}")
-        wait_until(lambda: cluster.ctl("join", f"1={proxy.address}", "--wait").returncode == 0, "the group has joined")
+        cluster = self.enterContext(Cluster(BIN_DIR, groups=()))
+        [replica] = cluster.new_group(1)
+        replica.address, replica.listen = proxy.address, f"127.0.0.1:{port}"
+        replica.start()
+        cluster.join(1, seconds=20)
         with Gateway(cluster, "--timeout=2s") as gateway:
             reader, writer = self.enterContext(gateway.client()), self.enterContext(gateway.client())
             wait_until(lambda: reader("GET", "counter") is None, "the group serves")

@@ -15,7 +15,7 @@ import unittest
 from pathlib import Path
 from typing import Any
 
-from cluster import CLUSTER, Cluster, free_ports, wait_until
+from cluster import CLUSTER, Cluster, wait_until
 
 import shardkv
 
@@ -260,8 +260,7 @@ class Faults(Fixture):
         self.check_report_and_resume(report, rows)
 
     def test_migration(self) -> None:
-        address = f"127.0.0.1:{free_ports(1)[0]}"
-        self.cluster.start("second", "shardkv", "--group", "2", "--id", "1", "--peers", f"1={address}")
+        address = self.cluster.start_group(2)[0].address
         rows = self.rows(20_000, copies=2)
         process = self.pause_while_ingesting(rows)
         wait_until(lambda: self.cluster.ctl("join", f"2={address}").returncode == 0, "the group joins")

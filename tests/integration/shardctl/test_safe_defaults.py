@@ -18,7 +18,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parents[2] / "support" / "python"))
 from cluster import Cluster
-from server_process import wait_until
+from waiting import wait_until
 
 BINARIES = Path(sys.argv.pop(1)).resolve()
 HOSTILE = b"\x1b[2J\r\xc2\x9b\xe2\x80\xae"
@@ -72,9 +72,9 @@ class SafeDefaults(unittest.TestCase):
             self.assert_private(path)
 
     def test_data_directories_are_private(self) -> None:
-        data = Path(self.cluster.work, "r1")
+        data = self.cluster.server(1).data
         self.assert_private(data)
-        self.assert_private(data.with_name("c"))
+        self.assert_private(self.cluster.controller.data)
         self.cluster.kill(1)
         data.chmod(0o755)
         self.cluster.start_replica(1)

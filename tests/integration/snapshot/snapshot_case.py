@@ -3,10 +3,8 @@
 import contextlib
 import json
 import re
-import signal
 import threading
 import unittest
-import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
 import cluster as harness
@@ -41,25 +39,16 @@ class SnapshotCase(unittest.TestCase):
 
     def setUp(self):
         self.cluster = self.enterContext(harness.Cluster(self.bin_dir, shards=SHARDS))
-        self.second, self.metrics = (f"127.0.0.1:{port}" for port in harness.free_ports(2))
-        self.start_second()
-        harness.wait_until(lambda: self.cluster.ctl("join", f"2={self.second}").returncode == 0, "group 2 joins")
+        [self.second] = self.cluster.new_group(2)
+        self.second.metrics = self.cluster.new_address(2, 1)
+        self.second.start()
+        harness.wait_until(lambda: self.cluster.ctl("join", f"2={self.second.address}").returncode == 0, "group 2 joins")
         self.ctl("wait")
         self.db = self.enterContext(shardkv.connect(self.cluster.controllers, cluster=harness.CLUSTER, timeout=60))
         self.owners = json.loads(self.ctl("query", "--json"))["owners"]
 
-    def start_second(self):
-        self.cluster.start("second", "shardkv", "--group", "2", "--id", "1", "--peers", f"1={self.second}", f"--metrics={self.metrics}")
-
-    def stop_second(self, how=signal.SIGKILL):
-        process = self.cluster.processes.pop("second")
-        process.send_signal(how)
-        process.wait()
-
     def metric_of_second(self, name):
-        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-        with opener.open(f"http://{self.metrics}/metrics", timeout=20) as page:
-            return int(re.findall(rf"^shardkv_{name}\S* (\d+)", page.read().decode(), re.MULTILINE)[0])
+        return int(re.findall(rf"^shardkv_{name}\S* (\d+)", self.second.scrape(timeout=20), re.MULTILINE)[0])
 
     def ctl(self, *arguments):
         done = self.cluster.ctl("--timeout=25s", *arguments)

@@ -53,7 +53,7 @@ class Order(Case):
 
     def test_no_write_waits_for_a_group_that_is_down(self):
         key = self.keys_of(2)[0]
-        second = self.cluster.processes["second"]
+        second = self.second.process
         self.db.put(key, "x")
         with self.cluster.stopped_group():
             second.send_signal(signal.SIGCONT)
@@ -93,7 +93,7 @@ class Dates(Case):
 
     def test_backup_that_waits_for_a_group_has_the_time_of_its_snapshot(self):
         self.finish(self.backup())
-        second = self.cluster.processes["second"]
+        second = self.second.process
         second.send_signal(signal.SIGSTOP)
         harness.wait_until(lambda: harness.is_stopped(second.pid), "group 2 has stopped")
         backup = self.backup()
@@ -111,8 +111,8 @@ class Dates(Case):
             self.db.put(f"row{i}", "x" * 4000)
         # The first five pages leave shards of both groups unread.
         backup, resume = self.enterContext(self.cluster.paused_ctl(5, "--timeout=60s", "--json", "backup", self.saved, "--rate=100B/s"))
-        self.stop_second(signal.SIGTERM)  # after a crash, the replay of the log would pin the view again
-        self.start_second()
+        self.second.stop()  # after a crash, the replay of the log would pin the view again
+        self.second.start()
         sent_ms = now_ms()
         self.db.put(self.key, "late")
         resume()

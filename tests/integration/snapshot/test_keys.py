@@ -7,7 +7,6 @@ import itertools
 import json
 import os
 import random
-import signal
 import subprocess
 import sys
 import unittest
@@ -71,7 +70,7 @@ class Many(Case):
         self.assertEqual([row.value if row else b"" for row in self.db.snapshot(keys)], expected)
         printed = self.run_ctl("\n".join(keys), "get", "--stdin")
         self.assertEqual((printed.returncode, printed.stdout.split()[1::2]), (4, stored))
-        kv = KeyValue(self.second)
+        kv = KeyValue(self.second.address)
         self.addCleanup(kv.close)
         request = [key.encode() for key in keys]
         self.assertEqual([entry.value for entry in kv("SnapshotRead", keys=request).entries], expected)
@@ -142,14 +141,14 @@ class Large(Case):
         self.db.put(keys[-1], "later")
         versions += [entry.version for page in stream for entry in page.entries]
         self.assertEqual(versions, before * 6)
-        with open(f"/proc/{self.cluster.processes['c'].pid}/status", encoding="ascii") as status:
+        with open(f"/proc/{self.cluster.controller.process.pid}/status", encoding="ascii") as status:
             peak_kib = next(int(line.split()[1]) for line in status if line.startswith("VmHWM"))
         self.assertLess(peak_kib, 200 * 1024)
 
         stream = kv.stream("SnapshotStream", keys=request)
         next(stream)
-        self.stop_second(signal.SIGTERM)  # after a crash, the replay of the log would pin the view again
-        self.start_second()
+        self.second.stop()  # after a crash, the replay of the log would pin the view again
+        self.second.start()
         with self.assertRaises(grpc.RpcError) as caught:
             for _ in stream:
                 pass

@@ -1,6 +1,7 @@
 """A cluster whose servers and clients each have their own TLS settings, and a load that tolerates no failed call."""
 from __future__ import annotations
 
+import functools
 import json
 import os
 import shutil
@@ -8,25 +9,19 @@ import signal
 import subprocess
 import threading
 import time
-from collections.abc import Callable
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Self
 
-from ports import free_ports
+import waiting
+from cluster import Cluster
+from servers import Server, addresses
 
 import shardkv
 
 CERTS_SH = Path(__file__).resolve().parents[3] / "deploy" / "certs.sh"
 HANG_S = 120
-SHARD_COUNT = 4
-
-
-def wait_until(condition: Callable[[], object], what: str) -> None:
-    deadline = time.monotonic() + HANG_S
-    while not condition():
-        assert time.monotonic() < deadline, f"timed out waiting until {what}"
-        time.sleep(0.05)
+FLAGS = ("--segment-size=256KiB", "--cpu-priority=0", "--disk-reserve=0", "--election-timeout=300ms", "--stop-grace=200ms")
+wait_until = functools.partial(waiting.wait_until, seconds=HANG_S, pause=0.05)
 
 
 def tls_flags(certs: Path | None, name: str) -> list[str]:
@@ -34,114 +29,74 @@ def tls_flags(certs: Path | None, name: str) -> list[str]:
     return [f"--tls-ca={certs}/ca.pem", f"--tls-cert={certs}/{name}.pem", f"--tls-key={certs}/{name}.key"] if certs else []
 
 
-@dataclass
-class Server:
-    group: int  # 0: a controller
-    id: int
-    port: int
-    data: Path
+class TlsCluster(Cluster):
+    command_timeout_s = 2 * HANG_S
 
-    @property
-    def address(self) -> str:
-        return f"127.0.0.1:{self.port}"
-
-    def log(self) -> str:
-        """Since the last start."""
-        return self.data.with_suffix(".log").read_text(errors="replace")
-
-    def await_log(self, text: str) -> None:
-        wait_until(lambda: text in self.log(), f"{self.data.name} logs '{text}'")
-
-
-class Cluster:
-    def __init__(self, bin_dir: Path, directory: Path, group_sizes: list[int]) -> None:
-        self.bin_dir = bin_dir
-        self.directory = directory
-        self.groups = [[Server(group, i, port, directory / f"{group}-{i}") for i, port in enumerate(free_ports(size), 1)]
-                       for group, size in enumerate(group_sizes)]
-        self.servers = [server for group in self.groups for server in group]
-        self.controllers = ",".join(server.address for server in self.groups[0])
+    def __init__(self, bin_dir: Path, controllers: int, *groups: int) -> None:
+        super().__init__(bin_dir, groups, shards=4, controllers=controllers, name="tls", flags=FLAGS)
+        self.directory = Path(self.work)
         self.environment = {name: value for name, value in os.environ.items() if not name.startswith("SHARDKV_")}
-        self.environment |= {"SHARDKV_CLUSTER": "tls", "SHARDKV_CONTROLLERS": self.controllers}
-        self.processes: dict[str, subprocess.Popen[bytes]] = {}
+        self.environment |= {"SHARDKV_CLUSTER": self.name, "SHARDKV_CONTROLLERS": self.controllers}
+        self.worker: subprocess.Popen[bytes] | None = None
         self.certs_sh("authority")
         self.certs_sh("server", "server", "127.0.0.1")
         self.certs = self.certs_sh("client", "root")
-
-    def close(self) -> None:
-        for process in self.processes.values():
-            process.kill()
-            process.wait()
 
     def certs_sh(self, *arguments: str) -> Path:
         """Returns a copy of the resulting files, which later commands do not change."""
         subprocess.run([CERTS_SH, *arguments], cwd=self.directory, check=True, stdout=subprocess.DEVNULL)
         return Path(shutil.copytree(self.directory / "certs", self.directory / "-".join(arguments)))
 
-    def spawn(self, name: str, program: str, *flags: str) -> None:
-        with open(self.directory / f"{name}.log", "wb") as log:
-            self.processes[name] = subprocess.Popen(["setpriv", "--pdeathsig=KILL", self.bin_dir / program, *flags],
-                                                    env=self.environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-
-    def terminate(self, name: str) -> None:
-        if name in self.processes:
-            self.processes[name].terminate()
-            code = self.processes[name].wait(HANG_S)
-            del self.processes[name]
-            assert code == 0, f"{name} exited with {code}"
-
     def stop(self, server: Server) -> None:
-        self.terminate(server.data.name)
+        if hasattr(server, "process"):
+            assert (code := server.stop(timeout=HANG_S)) == 0, f"{server} exited with {code}"
 
     def restart(self, server: Server, certs: Path | None, *flags: str) -> None:
         self.stop(server)
-        program = ["shardkv", f"--group={server.group}"] if server.group else ["shardctrler", f"--shards={SHARD_COUNT}"]
-        peers = ",".join(f"{peer.id}={peer.address}" for peer in self.groups[server.group])
-        self.spawn(server.data.name, *program, f"--id={server.id}", f"--peers={peers}", f"--data={server.data}",
-                   "--segment-size=256KiB", "--cpu-priority=0", "--disk-reserve=0", "--election-timeout=300ms",
-                   "--stop-grace=200ms", *tls_flags(certs, "server"), *flags)
-        server.await_log(" ready ")
+        server.start(*tls_flags(certs, "server"), *flags)
+        server.await_log(" ready ", HANG_S)
 
-    def restart_worker(self, name: str, certs: Path | None) -> None:
-        self.terminate(name)
-        (self.directory / name).mkdir(exist_ok=True)
-        self.spawn(name, "shardkv-worker", "--slots=1", f"--dir={self.directory / name}", f"--writable={self.directory}",
-                   *tls_flags(certs, "server"))
+    def restart_worker(self, certs: Path | None) -> None:
+        if self.worker:
+            self.worker.terminate()
+            assert (code := self.worker.wait(HANG_S)) == 0, f"the worker exited with {code}"
+        (self.directory / "worker").mkdir(exist_ok=True)
+        self.worker = self.spawn([f"{self.bin_dir}/shardkv-worker", "--slots=1", f"--dir={self.directory / 'worker'}",
+                                  f"--writable={self.directory}", *tls_flags(certs, "server")], log=self.directory / "worker.log")
 
     def reload(self, server: Server, event: str = "tls.renewed") -> None:
-        self.processes[server.data.name].send_signal(signal.SIGHUP)
-        server.await_log(event)
+        server.process.send_signal(signal.SIGHUP)
+        server.await_log(event, HANG_S)
 
     def start(self, certs: Path | None) -> None:
-        for server in self.servers:
+        for server in self.servers():
             self.restart(server, certs)
-        for group in self.groups[1:]:
-            wait_until(lambda group=group: self.ctl(certs, "health", group[0].address).returncode == 0, "a group is up")
-            self.run(certs, "join", "--wait", f"{group[0].group}={','.join(server.address for server in group)}")
+        for group in list(self.groups.values())[1:]:
+            self.must(*tls_flags(certs, "root"), "health", group[0].address, seconds=HANG_S)
+            self.succeed(certs, "join", "--wait", f"{group[0].group}={addresses(group)}")
         self.await_healthy(certs)
 
-    def ctl(self, certs: Path | None, *arguments: str) -> subprocess.CompletedProcess[str]:
-        return subprocess.run([self.bin_dir / "shardctl", *tls_flags(certs, "root"), *arguments], env=self.environment,
-                              stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=2 * HANG_S, check=False)
+    def attempt(self, certs: Path | None, *arguments: str) -> subprocess.CompletedProcess[str]:
+        return self.run(*tls_flags(certs, "root"), *arguments)
 
-    def run(self, certs: Path | None, *arguments: str) -> str:
+    def succeed(self, certs: Path | None, *arguments: str) -> str:
         """The command must succeed at its first attempt."""
-        result = self.ctl(certs, f"--timeout={HANG_S}s", *arguments)
+        result = self.attempt(certs, f"--timeout={HANG_S}s", *arguments)
         assert result.returncode == 0, result
         return result.stdout
 
     def await_healthy(self, certs: Path | None) -> None:
-        wait_until(lambda: self.ctl(certs, "health").returncode == 0, "the cluster is healthy")
+        self.must(*tls_flags(certs, "root"), "health", seconds=HANG_S)
 
     def migrate(self, certs: Path | None) -> None:
         """Moves shard 0 to the other one of groups 1 and 2."""
-        target = 3 - json.loads(self.run(certs, "query", "--json"))["owners"][0]
-        self.run(certs, "move", "0", str(target), "--wait")
+        target = 3 - json.loads(self.succeed(certs, "query", "--json"))["owners"][0]
+        self.succeed(certs, "move", "0", str(target), "--wait")
 
     def connect(self, certs: Path | None) -> shardkv.Client:
         files = {"tls_ca_file": f"{certs}/ca.pem", "tls_certificate_file": f"{certs}/root.pem",
                  "tls_key_file": f"{certs}/root.key"} if certs else {}
-        return shardkv.connect(self.controllers, cluster="tls", timeout=HANG_S, open_timeout=HANG_S, **files)
+        return shardkv.connect(self.controllers, cluster=self.name, timeout=HANG_S, open_timeout=HANG_S, **files)
 
 
 class Load:
@@ -149,7 +104,7 @@ class Load:
 
     KEY_COUNT = 16
 
-    def __init__(self, cluster: Cluster, certs: Path | None) -> None:
+    def __init__(self, cluster: TlsCluster, certs: Path | None) -> None:
         self.db = cluster.connect(certs)
         self.prefix = f"{time.monotonic_ns()}/"
         self.watch = self.db.watch(prefix=self.prefix)

@@ -19,7 +19,8 @@ ROOT = Path(__file__).resolve().parents[3]
 sys.path += [str(ROOT / "client/python"), str(ROOT / "tests/support"), str(ROOT / "tests/support/python")]
 
 from checks import keywords, run_tests  # noqa: E402
-from fixture import HANG_S, Cluster, Load, Server, tls_flags, wait_until  # noqa: E402
+from fixture import HANG_S, Load, TlsCluster, tls_flags, wait_until  # noqa: E402
+from servers import Server  # noqa: E402
 
 import shardkv  # noqa: E402
 
@@ -49,9 +50,8 @@ def is_served(connection: socket.socket, certs: Path | None) -> bool:
 
 
 class Tls(unittest.TestCase):
-    def create(self, *group_sizes: int) -> Cluster:
-        directory = Path(self.enterContext(tempfile.TemporaryDirectory(prefix="shardkv-tls-")))
-        return self.enterContext(contextlib.closing(Cluster(BUILD / "bin", directory, list(group_sizes))))
+    def create(self, *group_sizes: int) -> TlsCluster:
+        return self.enterContext(contextlib.closing(TlsCluster(BUILD / "bin", *group_sizes)))
 
     def assert_refused(self, servers: list[Server], certs: Path | None) -> None:
         self.assertEqual([server for server in servers if is_served(connect(server), certs)], [])
@@ -60,10 +60,10 @@ class Tls(unittest.TestCase):
         with self.assertRaises((shardkv.NotDone, shardkv.Unknown)):
             db.get("key", timeout=0.5)
 
-    def roll(self, cluster: Cluster, client_certs: Path | None, server_certs: Path, *flags: str) -> None:
+    def roll(self, cluster: TlsCluster, client_certs: Path | None, server_certs: Path, *flags: str) -> None:
         """A rolling restart under load, with a migration in each direction after each group."""
         with Load(cluster, client_certs) as load:
-            for group in cluster.groups:
+            for group in cluster.groups.values():
                 for server in group:
                     cluster.restart(server, server_certs, *flags)
                     cluster.await_healthy(client_certs)
@@ -72,37 +72,37 @@ class Tls(unittest.TestCase):
                     cluster.migrate(client_certs)
                     load.await_progress()
 
-    def assert_job_runs(self, cluster: Cluster, certs: Path | None) -> None:
+    def assert_job_runs(self, cluster: TlsCluster, certs: Path | None) -> None:
         directory = Path(tempfile.mkdtemp(dir=cluster.directory))
         (directory / "copy.sh").write_text("#!/bin/sh\nexec cat\n")
         (directory / "copy.sh").chmod(0o755)
-        cluster.run(certs, "put", "input/a", "1")
-        cluster.run(certs, "job", "run", f"{directory}/copy.sh", "--input=key:input/", f"--output={directory}/out", "--parts=2")
+        cluster.succeed(certs, "put", "input/a", "1")
+        cluster.succeed(certs, "job", "run", f"{directory}/copy.sh", "--input=key:input/", f"--output={directory}/out", "--parts=2")
         self.assertEqual("".join(part.read_text() for part in directory.glob("out/part-*")), "input/a\t1\n")
 
     def test_EnableUnderLoad(self) -> None:
         cluster = self.create(3, 3, 3)
         cluster.start(None)
-        cluster.restart_worker("worker", None)
+        cluster.restart_worker(None)
         self.roll(cluster, None, cluster.certs, OPTIONAL)
         self.assert_job_runs(cluster, cluster.certs)
-        cluster.restart_worker("worker", cluster.certs)
+        cluster.restart_worker(cluster.certs)
         self.assert_job_runs(cluster, None)
         self.roll(cluster, cluster.certs, cluster.certs, REQUIRED)
         self.assert_job_runs(cluster, cluster.certs)
-        self.assert_refused(cluster.servers, None)
+        self.assert_refused(cluster.servers(), None)
 
     def test_ReplaceCaUnderLoad(self) -> None:
         cluster = self.create(3, 3, 3)
         certs = cluster.certs
         cluster.start(certs)
-        cluster.run(certs, "user", "add", "root", "--role=admin")
-        cluster.run(certs, "auth", "enable")
+        cluster.succeed(certs, "user", "add", "root", "--role=admin")
+        cluster.succeed(certs, "auth", "enable")
         steps = [cluster.certs_sh("rotate", step) for step in ("begin", "reissue", "finish")]
         for next_certs in steps:
             self.roll(cluster, certs, next_certs)
             certs = next_certs
-        self.assert_refused(cluster.servers, steps[0])
+        self.assert_refused(cluster.servers(), steps[0])
         cluster.await_healthy(certs)
 
     def test_ReloadCa(self) -> None:
@@ -114,25 +114,25 @@ class Tls(unittest.TestCase):
         def install(bundle: bytes, event: str) -> None:
             (live / "next").write_bytes(bundle)
             (live / "next").rename(live / "ca.pem")
-            for server in cluster.servers:
+            for server in cluster.servers():
                 cluster.reload(server, event)
 
         with cluster.connect(old) as outdated, Load(cluster, both) as load:
             install((old / "ca.pem").read_bytes(), "tls.renewed")  # the same CAs in another order
             install((both / "ca.pem").read_bytes()[:-100], "the last certificate is incomplete")
-            self.assertFalse(any("tls.ca_removed" in server.log() for server in cluster.servers))
+            self.assertFalse(any("tls.ca_removed" in server.log() for server in cluster.servers()))
             outdated.put("key", "value")
             install((new / "ca.pem").read_bytes(), "tls.ca_removed")
             load.await_progress()
             self.assert_disconnected(outdated)
-        self.assert_refused(cluster.servers, old)
+        self.assert_refused(cluster.servers(), old)
 
     def test_EnableWithoutMode(self) -> None:
         cluster = self.create(1, 3, 1)
-        *others, last = cluster.servers
+        *others, last = cluster.servers()
         cluster.start(None)
         for shard in range(4):
-            cluster.ctl(None, "move", str(shard), "1", "--wait")  # fails if it is there already
+            cluster.attempt(None, "move", str(shard), "1", "--wait")  # fails if it is there already
         with Load(cluster, None) as load:
             # The second restart of a replica finds the last plaintext server only through the shard map.
             for server in [*others, others[1]]:
@@ -141,17 +141,17 @@ class Tls(unittest.TestCase):
                 load.await_progress()
             cluster.migrate(None)
             cluster.migrate(None)
-        self.assertNotEqual(cluster.ctl(cluster.certs, "health", last.address, "--timeout=500ms").returncode, 0)
+        self.assertNotEqual(cluster.attempt(cluster.certs, "health", last.address, "--timeout=500ms").returncode, 0)
         with cluster.connect(None) as plaintext, Load(cluster, cluster.certs) as load:
             plaintext.put("key", "value")
             cluster.restart(last, cluster.certs)
-            for server in cluster.servers:
-                server.await_log('tls.required reason="all servers have TLS"')
+            for server in cluster.servers():
+                server.await_log('tls.required reason="all servers have TLS"', HANG_S)
             cluster.migrate(cluster.certs)
             cluster.migrate(cluster.certs)
             load.await_progress()
             self.assert_disconnected(plaintext)
-        self.assert_refused(cluster.servers, None)
+        self.assert_refused(cluster.servers(), None)
 
         # A server that loses its TLS flags does not downgrade the others, even if they restart.
         cluster.restart(others[1], None)
@@ -161,7 +161,7 @@ class Tls(unittest.TestCase):
     def test_PlaintextStaysRefused(self) -> None:
         cluster = self.create(1, 3)
         cluster.start(None)
-        controller, required, emptied, other = cluster.servers
+        controller, required, emptied, other = cluster.servers()
         cluster.restart(required, cluster.certs, REQUIRED)
         self.assert_refused([required], None)
         cluster.restart(required, cluster.certs)
@@ -170,18 +170,18 @@ class Tls(unittest.TestCase):
         cluster.restart(emptied, cluster.certs)
         self.assert_refused([required, emptied], None)
 
-        for server in cluster.servers:
+        for server in cluster.servers():
             cluster.stop(server)
-        for server in cluster.servers:
+        for server in cluster.servers():
             cluster.restart(server, cluster.certs)
             self.assert_refused([server], None)
         for server in (controller, other):
-            server.await_log("tls.required")
+            server.await_log("tls.required", HANG_S)
             self.assertNotIn("tls.optional", server.log())
 
     def test_OptionalMode(self) -> None:
         cluster = self.create(1, 1)
-        certs, (controller, replica) = cluster.certs, cluster.servers
+        certs, (controller, replica) = cluster.certs, cluster.servers()
         cluster.start(None)
         cluster.restart(controller, certs, OPTIONAL, "--audit-log=-", f"--metrics=127.0.0.2:{controller.port}")
 
@@ -193,19 +193,19 @@ class Tls(unittest.TestCase):
             metrics.request("GET", "/metrics")
             self.assertEqual(metrics.getresponse().status, 200)
 
-        cluster.run(None, "user", "add", "root", "--role=admin")
-        controller.await_log('"peer":"ipv4:127.0.0.1:')
-        self.assertIn("still accepts plaintext", cluster.ctl(certs, "auth", "enable").stderr)
+        cluster.succeed(None, "user", "add", "root", "--role=admin")
+        controller.await_log('"peer":"ipv4:127.0.0.1:', HANG_S)
+        self.assertIn("still accepts plaintext", cluster.attempt(certs, "auth", "enable").stderr)
 
         # Authorization overrides the flag on a server that still has it.
         cluster.restart(replica, certs, OPTIONAL)
         cluster.restart(controller, certs, REQUIRED)
         self.assertTrue(is_served(connect(replica), None))
-        cluster.run(certs, "auth", "enable")
+        cluster.succeed(certs, "auth", "enable")
         wait_until(lambda: not is_served(connect(replica), None), "the replica refuses plaintext")
         cluster.restart(replica, certs, OPTIONAL)
         self.assert_refused([replica], None)
-        cluster.run(certs, "put", "key", "value")
+        cluster.succeed(certs, "put", "key", "value")
 
     def test_InvalidMode(self) -> None:
         command = [BUILD / "bin/shardctrler", "--check", "--cluster=tls", "--id=1", "--listen=127.0.0.1:0", "--data=unused"]

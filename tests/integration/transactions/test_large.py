@@ -4,6 +4,7 @@ test_large.py BIN_DIR [unittest's arguments]
 """
 
 import contextlib
+import functools
 import json
 import os
 import random
@@ -13,11 +14,12 @@ import sys
 import threading
 import time
 import unittest
-import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from cluster import Cluster, free_ports
+import waiting
+from cluster import Cluster
+from processes import status_kib
 from two_groups import TwoGroups
 
 import shardkv
@@ -37,11 +39,7 @@ TIMEOUT_S = 240
 LEASE_S = 5  # of a large transaction, and the timeout of each FINISH
 
 
-def wait_until(condition, what):
-    deadline = time.monotonic() + TIMEOUT_S
-    while not condition():
-        assert time.monotonic() < deadline, f"timed out waiting until {what}"
-        time.sleep(0.005)
+wait_until = functools.partial(waiting.wait_until, seconds=TIMEOUT_S, pause=0.005)
 
 
 @contextlib.contextmanager
@@ -70,14 +68,7 @@ class Measured(TwoGroups):
     """Its data servers export metrics."""
 
     def __init__(self, shards):
-        super().__init__(BIN_DIR, shards)
-        self.metrics = {}
-
-    def start(self, name, program, *arguments):
-        if program == "shardkv":
-            port = self.metrics.setdefault(name, free_ports(1)[0])
-            arguments += (f"--metrics=127.0.0.1:{port}", "--memory=256MiB", "--watch-history-size=16MiB")
-        super().start(name, program, *arguments)
+        super().__init__(BIN_DIR, shards, metrics=True, replica_flags=["--memory=256MiB", "--watch-history-size=16MiB"])
 
     def migrate(self, shard):
         owner = int(json.loads(self.must("query", "--json"))["owners"][shard])
@@ -86,17 +77,14 @@ class Measured(TwoGroups):
 
     def counter(self, name):
         """The sum over the groups, of the replica that has counted most."""
-        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
         most = {}
-        for server, port in self.metrics.items():
-            with contextlib.suppress(OSError), opener.open(f"http://127.0.0.1:{port}/metrics", timeout=60) as page:
-                value = next(float(line.split()[1]) for line in page if line.startswith(f"shardkv_{name}_total ".encode()))
-                most[server[:2]] = max(value, most.get(server[:2], 0))
+        for server in self.data_servers():
+            with contextlib.suppress(OSError):
+                most[server.group] = max(server.metric(f"{name}_total"), most.get(server.group, 0))
         return sum(most.values())
 
     def peak_rss_mib(self):
-        pages = [Path(f"/proc/{self.processes[name].pid}/status").read_text() for name in self.metrics]
-        return max(int(page.split("VmHWM:")[1].split()[0]) for page in pages) // 1024
+        return max(status_kib(server.process.pid, "VmHWM") for server in self.data_servers()) // 1024
 
 
 class Base(unittest.TestCase):
@@ -267,7 +255,7 @@ class Faults(Base):
         before = self.cluster.counter("txn_part_given_up")
         other = 3 - self.owner(0)  # the coordinator's group stays up
         writer = self.start_writer(prefix)
-        group = [self.cluster.processes[f"g{other}r{number}"] for number in (1, 2, 3)]
+        group = [self.cluster.server(other, number).process for number in (1, 2, 3)]
         for process in group:
             process.send_signal(signal.SIGSTOP)
         time.sleep(8)
@@ -293,11 +281,9 @@ class Faults(Base):
         self.await_commit(prefix)
         writer.kill()
         for number in (1, 2, 3):
-            process = self.cluster.processes[f"g{3 - group}r{number}"]
-            process.kill()
-            process.wait()
+            self.cluster.server(3 - group, number).kill()
         for number in (1, 2, 3):
-            self.cluster.start_member(3 - group, number)
+            self.cluster.server(3 - group, number).start()
         self.cluster.migrate(shard)
         self.assert_whole(prefix)
         self.cluster.must("scrub")
@@ -360,29 +346,16 @@ class Scale(Base):
                 follower.wait()
 
 
-class SmallDisks(Cluster):
-    def start_replica(self, number):
-        disk = Path(self.work, f"r{number}")
-        disk.mkdir()
-        subprocess.run(["mount", "-t", "tmpfs", "-o", "size=128m", "tmpfs", disk], check=True)
-        super().start_replica(number)
-
-    def __exit__(self, *error):
-        for disk in Path(self.work).glob("r?"):
-            subprocess.run(["umount", "--lazy", disk], check=True)
-        super().__exit__()
-
-
 class FullDisk(unittest.TestCase):
     def test_transaction_that_could_not_finish_is_refused(self):
         """Its chunks fit on the disks, but not together with its rows."""
-        with SmallDisks(BIN_DIR) as cluster, shardkv.connect(cluster.controllers, timeout=TIMEOUT_S) as db:
+        with Cluster(BIN_DIR, disk_bytes=128 * MIB) as cluster, shardkv.connect(cluster.controllers, timeout=TIMEOUT_S) as db:
             with self.assertRaises(shardkv.NotDone) as caught:
                 db.txn(*[then_put(f"{{full}}{i}", os.urandom(64 * 1024)) for i in range(80 * 16)])
             self.assertEqual(caught.exception.code, shardkv.Code.NO_SPACE)
             self.assertEqual(list(db.scan()), [])
             db.put("after", "1")
-            self.assertTrue(all(process.poll() is None for process in cluster.processes.values()))
+            self.assertTrue(all(server.is_running() for server in cluster.servers()))
 
 
 if __name__ == "__main__":

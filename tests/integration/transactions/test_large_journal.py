@@ -4,6 +4,7 @@ test_large_journal.py BIN_DIR [unittest's arguments]
 """
 
 import contextlib
+import functools
 import os
 import signal
 import subprocess
@@ -12,6 +13,7 @@ import time
 import unittest
 from pathlib import Path
 
+import waiting
 from cluster import Cluster
 
 import shardkv
@@ -28,28 +30,12 @@ with shardkv.connect(timeout={TIMEOUT_S}) as db:
 """
 
 
-def wait_until(condition, what):
-    deadline = time.monotonic() + TIMEOUT_S
-    while not condition():
-        assert time.monotonic() < deadline, f"timed out waiting until {what}"
-        time.sleep(0.02)
-
-
-class SmallHistory(Cluster):
-    """Its group has one replica."""
-
-    def __init__(self):
-        super().__init__(BIN_DIR)
-        self.replicas = self.replicas[:1]
-
-    def start_replica(self, number):
-        if number == 1:
-            self.start("r1", "shardkv", "--group=1", "--id=1", f"--peers=1={self.replicas[0]}", "--watch-history-size=2MiB")
+wait_until = functools.partial(waiting.wait_until, seconds=TIMEOUT_S, pause=0.02)
 
 
 class Journal(unittest.TestCase):
     def setUp(self):
-        self.cluster = self.enterContext(SmallHistory())
+        self.cluster = self.enterContext(Cluster(BIN_DIR, [1], replica_flags=["--watch-history-size=2MiB"]))
         self.db = self.enterContext(shardkv.connect(self.cluster.controllers, timeout=TIMEOUT_S))
         self.backup, self.output = Path(self.cluster.work, "backup"), Path(self.cluster.work, "follow.out")
         with self.output.open("w") as out:

@@ -26,6 +26,7 @@ sys.path[:0] = [str(SUPPORT), str(SUPPORT / "python")]
 
 from browser import Browser, find_chromium, page_text  # noqa: E402
 from checks import run_tests  # noqa: E402
+from cluster import Cluster  # noqa: E402
 from ports import free_ports  # noqa: E402
 
 WEB_HOST = sys.argv[1]
@@ -213,15 +214,10 @@ class Http(HostTest):
     def test_promtool_accepts_the_merged_metrics_of_real_servers(self) -> None:
         if not shutil.which("promtool"):
             self.skipTest("promtool is not installed")
-        controller, replica, *ports = free_ports(4)
-        own_flags = {"shardctrler": [f"--peers=1=127.0.0.1:{controller}"],
-                     "shardkv": [f"--peers=1=127.0.0.1:{replica}", "--group=1", f"--controllers=127.0.0.1:{controller}"]}
-        for (program, flags), port in zip(own_flags.items(), ports):
-            server = subprocess.Popen([Path(os.environ["SHARDKV_BIN_DIR"], program), "--cluster=test", "--id=1", "--cpu-priority=0",
-                                       f"--data={self.dir / program}", f"--metrics=127.0.0.1:{port}", *flags],
-                                      stderr=subprocess.DEVNULL)
-            self.addCleanup(server.wait)
-            self.addCleanup(server.kill)
+        cluster = Cluster(groups=[1], name="test", flags=["--cpu-priority=0"])
+        self.addCleanup(cluster.close)
+        for server, port in zip(cluster.servers(), free_ports(2), strict=True):
+            server.start(f"--metrics=127.0.0.1:{port}")
             self.command(f"source {port}")
         wanted = ['shardkv_raft_is_leader{server="c1",group="0"} 1', 'shardkv_raft_is_leader{server="g1-1",group="1"} 1',
                   'shardkv_replica_up{group="1",server="g1-1"} 1']

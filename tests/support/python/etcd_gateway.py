@@ -30,25 +30,17 @@ def etcdctl(url, *arguments, tls=None, stdin="", check=True):
 
 
 class SmallCluster(Cluster):
-    """One controller and groups of one replica, without TLS. The processes are "c", "g1", "g2" and so on."""
+    """One controller and groups of one replica, without TLS."""
 
     def __init__(self, groups=1):
-        super().__init__(BIN_DIR, groups=False, shards=4)
-        self.replicas = self.replicas[:groups]
+        super().__init__(BIN_DIR, groups=(), shards=4)
+        self.group_ids = range(1, groups + 1)
 
-    def __enter__(self):
-        super().__enter__()
-        with contextlib.ExitStack() as on_failure:
-            on_failure.push(self)
-            for group in range(1, len(self.replicas) + 1):
-                self.start_group(group)
-            members = [f"{group}={address}" for group, address in enumerate(self.replicas, 1)]
-            wait_for(lambda: self.ctl("join", *members, "--wait").returncode == 0, "the groups have joined")
-            on_failure.pop_all()
-        return self
-
-    def start_group(self, group):
-        self.start(f"g{group}", "shardkv", f"--group={group}", "--id=1", f"--peers=1={self.replicas[group - 1]}")
+    def create(self):
+        super().create()
+        for group in self.group_ids:
+            self.start_group(group)
+        self.join(*self.group_ids, seconds=90)
 
 
 class Endpoint(ServerProcess):

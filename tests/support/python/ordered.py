@@ -18,7 +18,7 @@ def ctl(cluster, *arguments):
     """Returns shardctl's JSON output. Repeats the command while the cluster is unavailable."""
     deadline = time.monotonic() + 120
     while True:
-        result = getattr(cluster, "run", cluster.ctl)(*arguments, "--json")
+        result = cluster.run(*arguments, "--json")
         if result.returncode == 0:
             return json.loads(result.stdout)
         is_transient = result.returncode in TRANSIENT_EXIT_CODES or "try again" in result.stderr

@@ -60,9 +60,9 @@ def auxiliary_row(head, kind, commit, number=0):
 
 
 class MeteredGateway(Gateway):
-    def __init__(self, cluster, *flags):
+    def __init__(self, cluster, *flags, **options):
         self.metrics_port = free_ports(1)[0]
-        super().__init__(cluster, f"--metrics=127.0.0.1:{self.metrics_port}", *flags)
+        super().__init__(cluster, f"--metrics=127.0.0.1:{self.metrics_port}", *flags, **options)
 
     def metric(self, name):
         return int(metric(self.metrics_port, "shardkv_redis_" + name))

@@ -75,8 +75,9 @@ class Server(ServerProcess):
 class Gateway(Server):
     """`cluster.environment` names the controllers. SHARDKV_REDIS_PROGRAM selects a build with a sanitizer."""
 
-    def __init__(self, cluster, *flags):
-        super().__init__(cluster.environment)
+    def __init__(self, cluster, *flags, user=None):
+        """`user` names its certificate in a SecuredCluster."""
+        super().__init__(cluster.environment if user is None else cluster.environment_of(user))
         program = os.environ.get("SHARDKV_REDIS_PROGRAM", os.path.join(BIN_DIR, "shardkv-redis"))
         self.command = [program, f"--listen=127.0.0.1:{self.port}", *flags]
 

@@ -1,36 +1,17 @@
 """A server process on a loopback port of its own."""
 import contextlib
-import glob
 import os
 import re
 import shutil
-import signal
 import socket
-import subprocess
 import sys
 import tempfile
-import time
-from collections.abc import Callable
+from pathlib import Path
 
 sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."))
 from ports import free_ports
-
-BIN_DIR = os.environ.get("SHARDKV_BIN_DIR", "build/release/bin")
-
-
-def wait_until(condition: Callable[[], bool], what: str) -> None:
-    end = time.monotonic() + 20
-    while not condition():
-        assert time.monotonic() < end, f"not within 20 s: {what}"
-        time.sleep(0.01)
-
-
-def is_stopped(process: int) -> bool:
-    for path in glob.glob(f"/proc/{process}/task/*/stat"):
-        with open(path, encoding="ascii") as stat:
-            if stat.read().rpartition(")")[2].split()[0] != "T":
-                return False
-    return True
+from processes import BIN_DIR, frozen, spawn  # noqa: F401
+from waiting import wait_until
 
 
 class ServerProcess(contextlib.AbstractContextManager):
@@ -54,15 +35,13 @@ class ServerProcess(contextlib.AbstractContextManager):
         assert not code, f"{self.command[0]} exited with {code}:\n{log[-8000:]}"
 
     def start(self):
-        with open(os.path.join(self.work, "log"), "ab") as log:
-            self.process = subprocess.Popen(["setpriv", "--pdeathsig=KILL", *self.command], env=self.environment,
-                                            stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-        deadline = time.monotonic() + 60
-        while True:
+        def listens():
             with contextlib.suppress(ConnectionRefusedError), socket.create_connection(("127.0.0.1", self.port)):
-                return
-            assert self.process.poll() is None and time.monotonic() < deadline, self.log()
-            time.sleep(0.02)
+                return True
+            assert self.process.poll() is None, self.log()
+
+        self.process = spawn(self.command, self.environment, Path(self.work, "log"))
+        wait_until(listens, f"{self.command[0]} listens", seconds=60, pause=0.02)
 
     def kill(self):
         if self.process:
@@ -76,15 +55,7 @@ class ServerProcess(contextlib.AbstractContextManager):
 
     def await_log(self, pattern):
         """Returns the match. A thread writes the log, so a line can appear after the reply that it precedes."""
-        wait_until(lambda: re.search(pattern, self.log()), f"the log matches {pattern}")
-        return re.search(pattern, self.log())
+        return wait_until(lambda: re.search(pattern, self.log()), f"the log matches {pattern}")
 
-    @contextlib.contextmanager
     def paused(self):
-        process = self.process
-        process.send_signal(signal.SIGSTOP)
-        try:
-            wait_until(lambda: is_stopped(process.pid), "every thread of the server has stopped")
-            yield
-        finally:
-            process.send_signal(signal.SIGCONT)
+        return frozen(self.process)

@@ -1,63 +1,33 @@
 """A cluster of two groups of three replicas, whose leaders a test can kill and whose shards it can migrate."""
 import collections
 import json
-import os
 import random
-import time
 
-from cluster import Cluster, free_ports
+from cluster import BIN_DIR, Cluster
 
-BIN_DIR = os.environ.get("SHARDKV_BIN_DIR", "build/release/bin")
 GROUPS = (1, 2)
 
 
 class TwoGroups(Cluster):
-    """Inject faults from the main thread: a restarted replica exits with the thread that started it."""
+    group_size = 3
 
-    def __init__(self, bin_dir=BIN_DIR, shards=8):
-        super().__init__(bin_dir, groups=False, shards=shards)
-        self.addresses = {1: self.replicas, 2: [f"127.0.0.1:{port}" for port in free_ports(3)]}
+    def __init__(self, bin_dir=BIN_DIR, shards=8, **options):
+        super().__init__(bin_dir, (), shards, **options)
         self.faults = collections.Counter()
         self.random = random.Random(1)
 
-    def __enter__(self):
-        super().__enter__()
-        try:
-            for group in GROUPS:
-                for number in (1, 2, 3):
-                    self.start_member(group, number)
-            self.must("join", *(f"{group}={','.join(self.addresses[group])}" for group in GROUPS), "--wait")
-        except BaseException:
-            self.__exit__()
-            raise
-        return self
-
-    def must(self, *arguments, accept=lambda output: True):
-        """Repeats a shardctl command until it succeeds, and returns its output."""
-        deadline = time.monotonic() + 120
-        while (result := self.ctl(*arguments)).returncode != 0 or not accept(result.stdout):
-            assert time.monotonic() < deadline, result
-            time.sleep(0.1)
-        return result.stdout
-
-    def start_member(self, group, number):
-        peers = ",".join(f"{i}={address}" for i, address in enumerate(self.addresses[group], 1))
-        self.start(f"g{group}r{number}", "shardkv", "--group", str(group), "--id", str(number), "--peers", peers)
-
-    def leader(self, group=1):
-        def find(output):
-            return next((int(member["id"]) for member in json.loads(output) if member["leader"]), None)
-
-        return find(self.must("member", "list", str(group), "--json", accept=find))
+    def create(self):
+        super().create()
+        for group in GROUPS:
+            self.start_group(group, self.group_size)
+        self.join(*GROUPS)
 
     def kill_leader(self, group):
         """Returns when the group has a new leader and the old one is restarting."""
-        number = self.leader(group)
-        process = self.processes[f"g{group}r{number}"]
-        process.kill()
-        process.wait()
+        server = self.server(group, self.leader(group))
+        server.kill()
         self.leader(group)
-        self.start_member(group, number)
+        server.start()
         self.faults["leader kills"] += 1
 
     def migrate(self, shard):

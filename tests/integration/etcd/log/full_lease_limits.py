@@ -106,8 +106,7 @@ class Leases(LogCase):
         commits = metric(hasty, "commit")
         with self.cluster.stopped_group():
             self.assertIn("timed out", error_of(hasty.Lock, name=b"n", lease=lease))
-            self.cluster.processes["g1"].kill()  # this loses the put
-            self.cluster.processes["g1"].wait()
+            self.cluster.server(1).kill()  # this loses the put
         with hasty.gateway.paused():
             self.cluster.start_group(1)
             key = patient.Lock(name=b"n", lease=lease).key

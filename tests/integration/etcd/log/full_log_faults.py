@@ -116,8 +116,7 @@ class OneGroup(LogCase):
 
     def test_a_full_disk_refuses_only_growth(self):
         faults = MachineFaults(Path(PROGRAM).parents[1], Path(self.cluster.work) / "faults")
-        self.cluster.processes["g1"].kill()
-        self.cluster.processes["g1"].wait()
+        self.cluster.server(1).kill()
         with mock.patch.dict(self.cluster.environment, faults.environment):
             self.cluster.start_group(1)
         self.check_removals(lambda: faults.set(free_bytes=64 << 20))

@@ -1,16 +1,13 @@
 """DBSIZE and INFO keyspace with more keys and deadlines than the index has memory for."""
-import contextlib
-import tempfile
 import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
-from types import SimpleNamespace
 
 from cluster import free_ports
-from redis_gateway import BIN_DIR, Gateway
-from secured_cluster import Cluster, eventually
+from redis_gateway import Gateway
+from secured_cluster import SecuredCluster
 from server_checks import metric
+from waiting import eventually
 
 KEYS, BATCH = 1_800_000, 2000
 FILL = "for i = ARGV[1], ARGV[2] do redis.call('SET', i, 1, 'PXAT', ARGV[3] + i) end"
@@ -27,14 +24,11 @@ class LargeKeyCounts(unittest.TestCase):
         self.assertLessEqual(metric(self.port, "shardkv_key_index_bytes"), 32 << 20)
 
     def test_counts_are_exact_after_writes_and_after_a_rebuild(self):
-        directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
-        cluster = self.enterContext(contextlib.closing(Cluster(directory, Path(BIN_DIR).resolve(), probe="")))
-        cluster.controllers = cluster.new_group(0, 1)
-        cluster.controllers[0].start()
-        group, self.port = cluster.new_group(1, 1), free_ports(1)[0]
+        cluster = self.enterContext(SecuredCluster(groups=()))
+        group, self.port = cluster.new_group(1), free_ports(1)[0]
         group[0].flags += [f"--metrics=127.0.0.1:{self.port}", "--memory=256MiB"]
-        cluster.join(group)
-        gateway = self.enterContext(Gateway(SimpleNamespace(environment=cluster.environment("root")), "--allow-anonymous", "--timeout=60s"))
+        cluster.add_group(1)
+        gateway = self.enterContext(Gateway(cluster, "--allow-anonymous", "--timeout=60s"))
         self.client = self.enterContext(gateway.client())
         self.assertEqual(self.client("DBSIZE"), 0)
         tomorrow_ms = int(time.time() + 86400) * 1000

@@ -23,7 +23,7 @@ class Faults(TrackingCase):
         gateway = self.enterContext(Gateway(self.cluster))
         client, broadcaster = self.track(server=gateway), self.track("BCAST", "PREFIX", "cut", server=gateway)
         client("GET", "cut")
-        replicas = [self.cluster.processes[f"g{group}r{number}"] for group in (1, 2) for number in (1, 2, 3)]
+        replicas = [self.cluster.server(group, number).process for group in (1, 2) for number in (1, 2, 3)]
         try:
             for process in replicas:
                 process.send_signal(signal.SIGSTOP)
@@ -44,11 +44,9 @@ class Faults(TrackingCase):
         try:
             for key in ("lost", "later"):
                 for group, number in members:
-                    process = self.cluster.processes[f"g{group}r{number}"]
-                    process.terminate()
-                    process.wait()
+                    self.cluster.server(group, number).stop()
                 for member in members:
-                    self.cluster.start_member(*member)
+                    self.cluster.server(*member).start()
                 self.cluster.leader(1)
                 self.cluster.leader(2)
                 self.assertEqual(self.connect(self.far)("SET", key, 1), "OK")

@@ -1,15 +1,11 @@
 """INFO's statistics, SLOWLOG and MONITOR: equal to Redis's, and within each user's permissions."""
-import contextlib
 import re
 import signal
-import tempfile
 import unittest
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
-from types import SimpleNamespace
 
-from redis_gateway import BIN_DIR, Error, Gateway, Redis
-from secured_cluster import Cluster
+from redis_gateway import Error, Gateway, Redis
+from secured_cluster import SecuredCluster
 from server_checks import info
 
 GRANTS = {"operator": "readwrite redis:", "auditor": "read redis:", "zero": "read redis:0:", "leaver": "read redis:0:",
@@ -22,21 +18,10 @@ COMMANDS = [("SET", "text", b"\0\xff\"\\\n\t ~"), ("GET", "text"), ("MGET", "tex
 
 def setUpModule():
     global cluster, gateway, second, redis, replica, tokens
-    directory = Path(unittest.enterModuleContext(tempfile.TemporaryDirectory()))
-    cluster = unittest.enterModuleContext(contextlib.closing(Cluster(directory, Path(BIN_DIR).resolve(), probe="")))
-    cluster.controllers = cluster.new_group(0, 1)
-    cluster.controllers[0].start()
-    [replica] = cluster.new_group(1, 1)
-    cluster.join([replica])
-    cluster.ctl("user add root --role=admin")
-    cluster.ctl("auth enable")
-    for name, grant in GRANTS.items():
-        for command in f"role add {name}", f"role grant-permission {name} {grant}", f"user add {name} --role={name}":
-            cluster.ctl(command)
-    tokens = {name: cluster.ctl(f"user token {name}") for name in GRANTS}
-    cluster.await_rules()
-    settings = SimpleNamespace(environment=cluster.environment("root"))
-    gateway, second, redis = map(unittest.enterModuleContext, (Gateway(settings), Gateway(settings), Redis()))
+    cluster = unittest.enterModuleContext(SecuredCluster(authorization=True))
+    replica = cluster.server(1)
+    tokens = cluster.add_users(GRANTS)
+    gateway, second, redis = map(unittest.enterModuleContext, (Gateway(cluster), Gateway(cluster), Redis()))
 
 
 def shown(monitor):

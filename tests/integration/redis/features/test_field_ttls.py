@@ -1,15 +1,10 @@
 """Expired hash fields are invisible and get purged. Reads that prefer to write also work where they cannot."""
-import contextlib
 import operator
 import struct
-import tempfile
 import unittest
-from pathlib import Path
-from types import SimpleNamespace
 
 from page_rows import MeteredGateway, await_value
-from redis_gateway import BIN_DIR
-from secured_cluster import Cluster
+from secured_cluster import SecuredCluster
 
 LATER_MS = 4 * 10**12
 
@@ -17,10 +12,7 @@ LATER_MS = 4 * 10**12
 def setUpModule():
     global cluster, gateway, tokens, writer, viewer
     enter = unittest.enterModuleContext
-    cluster = enter(contextlib.closing(Cluster(Path(enter(tempfile.TemporaryDirectory())), Path(BIN_DIR).resolve(), probe="")))
-    cluster.controllers = cluster.new_group(0, 1)
-    cluster.controllers[0].start()
-    cluster.join(cluster.new_group(1, 1))
+    cluster = enter(SecuredCluster())
     for command in ("user add root --role=admin", "auth enable", "role add view", "role grant-permission view read redis:0:",
                     "role add app", "role grant-permission app readwrite redis:0:", "user add app --role=app", "user add view --role=view"):
         cluster.ctl(command)
@@ -31,7 +23,7 @@ def setUpModule():
 
 
 def new_gateway(*flags):
-    return MeteredGateway(SimpleNamespace(environment=cluster.environment("root")), *flags)
+    return MeteredGateway(cluster, *flags)
 
 
 def connect(server, user):

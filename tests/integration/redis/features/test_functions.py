@@ -1,15 +1,11 @@
 """Functions: agreement with Redis, several gateways and groups, and the separation of users."""
-import contextlib
 import re
 import subprocess
-import tempfile
 import unittest
-from pathlib import Path
-from types import SimpleNamespace
 
 from page_rows import MeteredGateway, await_value, count_auxiliary, parse_rows
-from redis_gateway import BIN_DIR, Error, Redis, free_ports
-from secured_cluster import Cluster
+from redis_gateway import Error, Redis, free_ports
+from secured_cluster import SecuredCluster
 from server_checks import metric
 
 NOT_FOUND = Error("ERR Function not found")
@@ -17,15 +13,13 @@ NOT_FOUND = Error("ERR Function not found")
 
 def setUpModule():
     global cluster, directory, gateways, group_ports, tokens
-    directory = Path(unittest.enterModuleContext(tempfile.TemporaryDirectory()))
-    cluster = unittest.enterModuleContext(contextlib.closing(Cluster(directory, Path(BIN_DIR).resolve(), probe="")))
-    cluster.controllers = cluster.new_group(0, 1)
-    cluster.controllers[0].start()
+    cluster = unittest.enterModuleContext(SecuredCluster(groups=()))
+    directory = cluster.dir
     group_ports = free_ports(2)
     for group, port in enumerate(group_ports, 1):
-        [replica] = cluster.new_group(group, 1)
+        [replica] = cluster.new_group(group)
         replica.flags = [*replica.flags, f"--metrics=127.0.0.1:{port}"]
-        cluster.join([replica])
+        cluster.add_group(group)
     cluster.ctl("user add root --role=admin")
     cluster.ctl("auth enable")
     tokens = {"root": cluster.ctl("user token root")}
@@ -34,8 +28,7 @@ def setUpModule():
             cluster.ctl(command)
         tokens[name] = cluster.ctl(f"user token {name}")
     cluster.await_rules()
-    settings = SimpleNamespace(environment=cluster.environment("root"))
-    gateways = [unittest.enterModuleContext(MeteredGateway(settings, "--script-timeout=80s")) for _ in range(2)]
+    gateways = [unittest.enterModuleContext(MeteredGateway(cluster, "--script-timeout=80s")) for _ in range(2)]
     for name in ("ann", "bob"):
         with gateways[0].client() as client:
             client("AUTH", tokens[name])

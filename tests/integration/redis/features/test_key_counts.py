@@ -1,32 +1,26 @@
 """DBSIZE, INFO keyspace and INFO positions, in a secured cluster of two groups."""
-import contextlib
 import re
-import tempfile
 import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
-from types import SimpleNamespace
 
 from cluster import free_ports
 from page_rows import MeteredGateway
-from redis_gateway import BIN_DIR
-from secured_cluster import Cluster, addresses, eventually
+from secured_cluster import SecuredCluster
 from server_checks import metric
+from servers import addresses
+from waiting import eventually
 
 PERMISSIONS = {"shop": "redis:0:shop:", "db1": "redis:1:"}
 
 
 def setUpModule():
     global cluster, groups, gateway, tokens, metrics_port
-    directory = Path(unittest.enterModuleContext(tempfile.TemporaryDirectory()))
-    cluster = unittest.enterModuleContext(contextlib.closing(Cluster(directory, Path(BIN_DIR).resolve(), probe="")))
-    cluster.controllers = cluster.new_group(0, 1)
-    cluster.controllers[0].start()
+    cluster = unittest.enterModuleContext(SecuredCluster(groups=()))
     groups, metrics_port = [cluster.new_group(1, 1), cluster.new_group(2, 2)], free_ports(1)[0]
     groups[0][0].flags.append(f"--metrics=127.0.0.1:{metrics_port}")
-    for group in groups:
-        cluster.join(group)
+    for group in 1, 2:
+        cluster.add_group(group)
     cluster.ctl("user add root --role=admin")
     cluster.ctl("auth enable")
     for name, prefix in PERMISSIONS.items():
@@ -38,7 +32,7 @@ def setUpModule():
 
 
 def new_gateway(*flags):
-    return MeteredGateway(SimpleNamespace(environment=cluster.environment("root")), "--allow-anonymous", "--timeout=60s", *flags)
+    return MeteredGateway(cluster, "--allow-anonymous", "--timeout=60s", *flags)
 
 
 def info(client, section):

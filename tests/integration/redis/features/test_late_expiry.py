@@ -1,34 +1,20 @@
 """Subscribers and caches learn of an expiry without a sweep, even if the key's row lives much longer."""
-import contextlib
-import tempfile
 import time
 import unittest
-from pathlib import Path
-from types import SimpleNamespace
 
 from page_rows import MeteredGateway
-from redis_gateway import BIN_DIR, Gateway
-from secured_cluster import Cluster, eventually
+from redis_gateway import Gateway
+from secured_cluster import SecuredCluster
+from waiting import eventually
 
 GRANTS = {"owner": "readwrite redis:0:", "shop": "readwrite redis:0:shop:", "viewer": "read redis:0:"}
 
 
 def setUpModule():
-    global cluster, replica, settings, tokens
-    directory = Path(unittest.enterModuleContext(tempfile.TemporaryDirectory()))
-    cluster = unittest.enterModuleContext(contextlib.closing(Cluster(directory, Path(BIN_DIR).resolve(), probe="")))
-    cluster.controllers = cluster.new_group(0, 1)
-    cluster.controllers[0].start()
-    replica, = cluster.new_group(1, 1)
-    cluster.join([replica])
-    cluster.ctl("user add root --role=admin")
-    cluster.ctl("auth enable")
-    for name, grant in GRANTS.items():
-        for command in f"role add {name}", f"role grant-permission {name} {grant}", f"user add {name} --role={name}":
-            cluster.ctl(command)
-    tokens = {name: cluster.ctl(f"user token {name}") for name in GRANTS}
-    cluster.await_rules()
-    settings = SimpleNamespace(environment=cluster.environment("root"))
+    global cluster, replica, tokens
+    cluster = unittest.enterModuleContext(SecuredCluster(authorization=True))
+    replica = cluster.server(1)
+    tokens = cluster.add_users(GRANTS)
 
 
 def put_row(key, value, flags=""):
@@ -47,7 +33,7 @@ def put_late_head(key, is_held=False):
 class LateExpiry(unittest.TestCase):
     def setUp(self):
         put_setting(b"Exh")
-        self.gateway = self.enterContext(MeteredGateway(settings, "--sweep-interval=24h"))
+        self.gateway = self.enterContext(MeteredGateway(cluster, "--sweep-interval=24h"))
 
     def connect(self, user, gateway=None):
         client = self.enterContext((gateway or self.gateway).client(timeout=40))
@@ -76,7 +62,7 @@ class LateExpiry(unittest.TestCase):
     def test_a_reader_gets_the_field_expiry_of_a_gateway_that_has_exited(self):
         subscriber = self.subscribe("viewer", "hexpired")
         self.connect("shop")
-        with Gateway(settings) as writer:
+        with Gateway(cluster) as writer:
             self.connect("shop", writer).pipeline([("HSET", "shop:h", "a", 1, "b", 2), ("HPEXPIRE", "shop:h", 500, "FIELDS", 1, "a")])
         self.assertEqual(subscriber.read()[2], b"shop:h")
 

@@ -1,14 +1,11 @@
 """Keyspace notifications between two gateways of a secure cluster with two groups."""
-import contextlib
-import tempfile
 import time
 import unittest
-from pathlib import Path
-from types import SimpleNamespace
 
 from page_rows import MeteredGateway
-from redis_gateway import BIN_DIR, Error, Gateway, Redis
-from secured_cluster import Cluster, eventually
+from redis_gateway import Error, Gateway, Redis
+from secured_cluster import SecuredCluster
+from waiting import eventually
 
 SETTING = "notify-keyspace-events"
 GRANTS = {"zero": "readwrite redis:0:", "shop": "readwrite redis:0:shop:", "sensor": "write redis:0:shop:",
@@ -16,22 +13,10 @@ GRANTS = {"zero": "readwrite redis:0:", "shop": "readwrite redis:0:shop:", "sens
 
 
 def setUpModule():
-    global cluster, settings, near, far, tokens
-    directory = Path(unittest.enterModuleContext(tempfile.TemporaryDirectory()))
-    cluster = unittest.enterModuleContext(contextlib.closing(Cluster(directory, Path(BIN_DIR).resolve(), probe="")))
-    cluster.controllers = cluster.new_group(0, 1)
-    cluster.controllers[0].start()
-    for group in 1, 2:
-        cluster.join(cluster.new_group(group, 1))
-    cluster.ctl("user add root --role=admin")
-    cluster.ctl("auth enable")
-    for name, grant in GRANTS.items():
-        for command in f"role add {name}", f"role grant-permission {name} {grant}", f"user add {name} --role={name}":
-            cluster.ctl(command)
-    tokens = {name: cluster.ctl(f"user token {name}") for name in GRANTS}
-    cluster.await_rules()
-    settings = SimpleNamespace(environment=cluster.environment("root"))
-    near, far = (unittest.enterModuleContext(MeteredGateway(settings)) for _ in range(2))
+    global cluster, near, far, tokens
+    cluster = unittest.enterModuleContext(SecuredCluster(groups=(1, 1), authorization=True))
+    tokens = cluster.add_users(GRANTS)
+    near, far = (unittest.enterModuleContext(MeteredGateway(cluster)) for _ in range(2))
 
 
 def take(subscriber, count):
@@ -61,7 +46,7 @@ class Notifications(unittest.TestCase):
         self.assertEqual(self.connect("spring")("CONFIG", "SET", SETTING, "Egx"), "OK")
         writer("DEL", "earlier")
         self.assertEqual(deleted.read()[2:], [b"__keyevent@1__:del", b"earlier"])
-        with Gateway(settings) as departing:
+        with Gateway(cluster) as departing:
             self.assertEqual([self.connect(user, departing)("CONFIG", "GET", SETTING)[1] for user in ("spring", "shop")], [b"gxE", b"AKm"])
             self.connect("spring", departing, 1)("SET", "session", 1, "PX", 300)
         self.assertEqual(expired.read()[2:], [b"__keyevent@1__:expired", b"session"])
@@ -148,7 +133,7 @@ class Notifications(unittest.TestCase):
         for name, deadline_ms in ("restored1", 1), ("restored2", int(time.time() * 1000) + 1000):
             head = b"\x11" + deadline_ms.to_bytes(8, "little") + b"\x011"
             cluster.ctl_as_gateway(f"put --hex --ttl=1h {f'redis:0:{name}'.encode().hex()} {head.hex()}")
-        with Gateway(settings, "--sweep-interval=100ms") as sweeping:
+        with Gateway(cluster, "--sweep-interval=100ms") as sweeping:
             self.connect("zero", sweeping)
             self.assertCountEqual(take(subscriber, 2), [("restored1", "expired"), ("restored2", "expired")])
 

@@ -1,13 +1,14 @@
 """At a full quota or disk, removals work until the backlog is gone, and other writes are refused."""
+import functools
 import itertools
 import os
 import subprocess
 import sys
-import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import waiting
 from cluster import Cluster
 from page_rows import count_root_pages
 from redis_gateway import BIN_DIR, Error, Gateway
@@ -21,27 +22,15 @@ REMOVALS = ["LPOP @l", "BRPOP @l 1", "LMPOP 1 @l LEFT COUNT 2", "LREM @l 0 7", "
             "XTRIM @x MAXLEN 5", "EXPIRE @h 600", "PERSIST @h", "GETEX @v EX 600", "GETDEL @v", "RENAME @s @renamed", "DEL @h"]
 
 
-def wait_until(condition):
-    deadline = time.monotonic() + 120
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.1)
+wait_until = functools.partial(waiting.wait_until, seconds=120, pause=0.1)
 
 
 class SmallDisks(Cluster):
-    def start_replica(self, number):
-        disk = Path(self.work, f"r{number}")
-        disk.mkdir()
-        subprocess.run(["mount", "-t", "tmpfs", "-o", "size=128m", "tmpfs", disk], check=True)
-        super().start_replica(number)
-
-    def __exit__(self, *error):
-        for disk in Path(self.work).glob("r?"):
-            subprocess.run(["umount", "--lazy", disk], check=True)
-        super().__exit__()
+    def __init__(self, bin_dir):
+        super().__init__(bin_dir, disk_bytes=128 << 20)
 
     def fill(self, number):
-        disk = Path(self.work, f"r{number}")
+        disk = self.server(1, number).data
         space = os.statvfs(disk)
         subprocess.run(["fallocate", "-l", str(space.f_bavail * space.f_frsize - (13 << 20)), disk / "other"], check=True)
 
@@ -147,7 +136,7 @@ class Draining(unittest.TestCase):
         for number in {1, 2, 3} - {leader}:
             self.cluster.fill(number)
         self.drain()
-        for file in Path(self.cluster.work).glob("r?/other"):
+        for file in Path(self.cluster.work).glob("*/other"):
             file.unlink()
         wait_until(lambda: not self.is_full())
 

@@ -1,27 +1,17 @@
 """Gateways that take turns on a hot key depend neither on each other nor on the controllers."""
 import contextlib
 import json
-import signal
 import threading
 import unittest
 from concurrent.futures import ThreadPoolExecutor
-from types import SimpleNamespace
 
 import test_security as secured
 from cluster import wait_until
 from hot_queue import RUNNING, WAITING, HotQueueTest
 from page_rows import MeteredGateway, await_value
+from processes import frozen
 from redis_gateway import Error, Gateway, encode
 from two_groups import TwoGroups
-
-
-@contextlib.contextmanager
-def frozen(process):
-    process.send_signal(signal.SIGSTOP)
-    try:
-        yield
-    finally:
-        process.send_signal(signal.SIGCONT)
 
 
 class HotKeyFaults(HotQueueTest):
@@ -31,13 +21,12 @@ class HotKeyFaults(HotQueueTest):
             self.await_grants(gateways)
             with frozen(gateways[0].process):
                 self.await_grants(gateways[1:])
-            with frozen(cluster.processes["c"]):
+            with frozen(cluster.controller.process):
                 self.await_jobs(gateways, 10)
             self.await_grants(gateways)
-            cluster.processes["c"].kill()
-            cluster.processes["c"].wait()
+            cluster.controller.kill()
             self.await_jobs(gateways, 10)
-            cluster.start("c", "shardctrler", "--id", "1", "--peers", f"1={cluster.controllers}")
+            cluster.controller.start()
             self.await_grants(gateways)
             cluster.kill_leader(2)
             self.await_grants(gateways)
@@ -69,7 +58,7 @@ class HotKeyFaults(HotQueueTest):
             workers = [pool.submit(repeat, number) for number in range(4)]
             self.await_grants(self.gateways[:2])
             for number in (1, 2, 3):
-                outage.enter_context(frozen(self.cluster.processes[f"g2r{number}"]))
+                outage.enter_context(frozen(self.cluster.server(2, number).process))
             target = max(counts) + 20
             await_value(lambda: min(counts[:2]) > target, True)
         for worker in workers:
@@ -149,7 +138,7 @@ class LockedKey(unittest.TestCase):
             wait_until(lambda count=count: b"blocked_clients:%d" % count in third("INFO", "clients"), "it blocks")
         with contextlib.ExitStack() as outage:
             for number in (1, 2, 3):
-                outage.enter_context(frozen(cluster.processes[f"g2r{number}"]))
+                outage.enter_context(frozen(cluster.server(2, number).process))
             owner.send(*lock)
             wait_until(lambda: isinstance(probe("GET", locked), Error), "the key is locked")
             for job in (b"first", b"second"):
@@ -170,7 +159,7 @@ class LockedKey(unittest.TestCase):
         waiting = []
         with contextlib.ExitStack() as outage:
             for number in (1, 2, 3):
-                outage.enter_context(frozen(cluster.processes[f"g2r{number}"]))
+                outage.enter_context(frozen(cluster.server(2, number).process))
             owner.send(*lock)
             wait_until(lambda: isinstance(probe("GET", a), Error), "the keys are locked")
             spread = [key for key, reply in zip(spread, self.read_each(hasty, spread)) if reply is None]
@@ -205,7 +194,7 @@ class LockedKey(unittest.TestCase):
 class LimitedUser(secured.SecurityTest):
     def test_gateways_take_turns_with_the_users_token(self):
         secured.setUpModule()
-        cluster = SimpleNamespace(environment=secured.cluster.environment("root"))
+        cluster = secured.cluster
         gateways = [self.enterContext(MeteredGateway(cluster)) for _ in range(2)]
         clients = [self.connect(secured.tokens["ann"], gateway) for gateway in gateways]
         commands, values = [("INCR", "shop:hot"), ("UNWATCH",)] * 50, []  # UNWATCH separates the commits

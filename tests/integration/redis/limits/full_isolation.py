@@ -190,8 +190,7 @@ class Outage(secured.SecurityTest):
         healthy, writer, spanning, mixed = (self.connect(server=server) for _ in range(4))
         wait_until(lambda: healthy("MGET", "{session}n", "{cart}n") == [None, None], "both groups serve")
         for number in (1, 2, 3):
-            cluster.processes[f"g2r{number}"].kill()
-            cluster.processes[f"g2r{number}"].wait()
+            cluster.server(2, number).kill()
         server.process.send_signal(signal.SIGSTOP)  # so that all requests arrive together
         writer.socket.sendall(encode("SET", "{cart}a", 1) * 2)
         spanning.send("DEL", "{session}a", "{cart}b")
@@ -207,14 +206,9 @@ class Outage(secured.SecurityTest):
             self.assertEqual(replies, ["OK", [b"notify-keyspace-events", b""], "OK"])
 
 
-class SlowElections(Cluster):
-    def start_replica(self, number):
-        super().start_replica(number, "--election-timeout=2s")
-
-
 class SlowDisks(unittest.TestCase):
     def test_scan_replies_once_other_gateways_know_its_cursor(self):
-        cluster = SlowElections(BIN_DIR)
+        cluster = Cluster(BIN_DIR, replica_flags=["--election-timeout=2s"])
         faults = MachineFaults(Path(BIN_DIR).resolve().parent, Path(cluster.work) / "faults")
         cluster.environment |= faults.environment
         self.enterContext(cluster)

@@ -4,15 +4,13 @@ import re
 import resource
 import select
 import signal
-import tempfile
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from types import SimpleNamespace
 
 from cluster import wait_until
-from redis_gateway import BIN_DIR, Error, Gateway, encode, free_ports
-from secured_cluster import Cluster
+from redis_gateway import Error, Gateway, encode, free_ports
+from secured_cluster import SecuredCluster
 from server_checks import info, metric
 
 MIB = 1 << 20
@@ -21,11 +19,7 @@ BUDGET = 128 * MIB
 
 def setUpModule():
     global cluster, tokens
-    directory = Path(unittest.enterModuleContext(tempfile.TemporaryDirectory()))
-    cluster = unittest.enterModuleContext(contextlib.closing(Cluster(directory, Path(BIN_DIR).resolve(), probe="")))
-    cluster.controllers = cluster.new_group(0, 1)
-    cluster.controllers[0].start()
-    cluster.join(cluster.new_group(1, 1))
+    cluster = unittest.enterModuleContext(SecuredCluster())
     for command in ("user add root --role=admin", "auth enable", "role add all", "role grant-permission all readwrite redis:",
                     "role add few", "role grant-permission few read redis:{channels}:a",
                     "user add heavy --role=all", "user add light --role=all", "user add narrow --role=few"):
@@ -37,7 +31,7 @@ def setUpModule():
 class MemoryBudget(unittest.TestCase):
     def setUp(self):
         self.port = free_ports(1)[0]
-        self.gateway = self.enterContext(Gateway(SimpleNamespace(environment=cluster.environment("root")), f"--memory={BUDGET}",
+        self.gateway = self.enterContext(Gateway(cluster, f"--memory={BUDGET}",
                                                  f"--metrics=127.0.0.1:{self.port}"))
         self.proc = Path(f"/proc/{self.gateway.process.pid}")
         self.is_sanitized = re.search("lib[at]san", (self.proc / "maps").read_text())
@@ -57,7 +51,7 @@ class MemoryBudget(unittest.TestCase):
         return client
 
     def connect_to_other_gateway(self):
-        gateway = self.clients.enter_context(Gateway(SimpleNamespace(environment=cluster.environment("root"))))
+        gateway = self.clients.enter_context(Gateway(cluster))
         client = self.clients.enter_context(gateway.client())
         self.assertEqual(client("AUTH", tokens["heavy"]), "OK")
         return client
@@ -169,7 +163,7 @@ class MemoryBudget(unittest.TestCase):
 
     def test_a_small_peak_is_returned_with_any_budget(self):
         for budget in ("0", "4GiB"):
-            with self.subTest(budget), Gateway(SimpleNamespace(environment=cluster.environment("root")), f"--memory={budget}") as gateway, \
+            with self.subTest(budget), Gateway(cluster, f"--memory={budget}") as gateway, \
                     gateway.client() as large, gateway.client() as small:
                 def anonymous(proc=Path(f"/proc/{gateway.process.pid}")):
                     return self.status("RssAnon", proc)
@@ -212,7 +206,7 @@ class MemoryBudget(unittest.TestCase):
         self.assertEqual([client.read() for client in clients], ["OK"] * 24)
 
     def test_a_burst_of_small_commands_waits(self):
-        self.gateway = self.enterContext(Gateway(SimpleNamespace(environment=cluster.environment("root")), "--memory=64MiB"))
+        self.gateway = self.enterContext(Gateway(cluster, "--memory=64MiB"))
         clients = [self.connect() for _ in range(800)]
         self.gateway.process.send_signal(signal.SIGSTOP)  # so that all requests arrive together
         for i, client in enumerate(clients):

@@ -27,11 +27,10 @@ LOOPS = {
 
 def setUpModule():
     global cluster, gateway, other, replica_metrics_port
-    cluster = unittest.enterModuleContext(Cluster(BIN_DIR, groups=False))
+    cluster = unittest.enterModuleContext(Cluster(BIN_DIR, groups=()))
     [replica_metrics_port] = free_ports(1)
-    cluster.peers = f"1={cluster.replicas[0]}"
-    cluster.start_replica(1, f"--metrics=127.0.0.1:{replica_metrics_port}")
-    wait_until(lambda: cluster.ctl("join", cluster.peers, "--wait").returncode == 0, "the group joins")
+    cluster.new_group(1)[0].start(f"--metrics=127.0.0.1:{replica_metrics_port}")
+    cluster.join(1, seconds=20)
     gateway, other = (unittest.enterModuleContext(MeteredGateway(cluster)) for _ in range(2))
 
 

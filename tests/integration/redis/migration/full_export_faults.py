@@ -55,9 +55,7 @@ class ExportFaults(ExportTest):
     def test_a_lost_snapshot_is_an_error(self):
         exporter = self.begin(20)
         for number in (1, 2, 3):
-            process = self.cluster.processes[f"r{number}"]
-            process.terminate()  # after a crash, the replay of the log would pin the view again
-            process.wait()
+            self.cluster.server(1, number).stop()  # after a crash, the replay of the log would pin the view again
             self.cluster.start_replica(number)
         self.assertRegex(self.finish(exporter).text, "^TRYAGAIN the cluster lost the snapshot")
 

@@ -2,15 +2,12 @@
 import contextlib
 import itertools
 import signal
-import tempfile
 import unittest
-from pathlib import Path
-from types import SimpleNamespace
 
 from cluster import is_stopped, wait_until
 from following import PROMPT, Follower, address
-from redis_gateway import BIN_DIR, Gateway, Redis
-from secured_cluster import Cluster
+from redis_gateway import Gateway, Redis
+from secured_cluster import SecuredCluster
 from shard_hash import xxh64
 
 SHARD_COUNT = 8
@@ -21,13 +18,7 @@ KEY = next(f"shop:{{{n}}}" for n in itertools.count() if xxh64(b"%d" % n) % SHAR
 
 class Guard(unittest.TestCase):
     def setUp(self):
-        directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
-        self.cluster = cluster = self.enterContext(contextlib.closing(Cluster(directory, Path(BIN_DIR).resolve(), probe="")))
-        cluster.controllers = cluster.new_group(0, 1)
-        cluster.controllers[0].start()
-        self.groups = [cluster.new_group(1, 1), cluster.new_group(2, 1)]
-        for group in self.groups:
-            cluster.join(group)
+        self.cluster = cluster = self.enterContext(SecuredCluster(groups=(1, 1)))
         for command in (f"move {MARK_SHARD} 1 --wait", f"move {KEY_SHARD} 2 --wait", "user add root --role=admin", "auth enable",
                         "role add shop", "role grant-permission shop readwrite r:0:shop:", "user add shop --role=shop"):
             cluster.ctl(command)
@@ -35,13 +26,13 @@ class Guard(unittest.TestCase):
         cluster.await_rules()
 
     def start_gateway(self):
-        return self.enterContext(Gateway(SimpleNamespace(environment=self.cluster.environment("root")), "--allow-anonymous", "--key-prefix=r:"))
+        return self.enterContext(Gateway(self.cluster, "--allow-anonymous", "--key-prefix=r:"))
 
     @contextlib.contextmanager
     def client_without_the_mark(self):
         client = self.enterContext(self.start_gateway().client())
         self.assertEqual(client("AUTH", self.token), "OK")
-        process = self.groups[0][0].process
+        process = self.cluster.server(1).process
         process.send_signal(signal.SIGSTOP)
         try:
             wait_until(lambda: is_stopped(process.pid), "the mark's group stops")

@@ -15,13 +15,12 @@ class SlowCluster(Cluster):
 
     delay_s = 0.0
 
-    def start(self, name, program, *arguments):
-        if program == "shardctrler":
-            [port] = free_ports(1)
-            arguments += (f"--listen=127.0.0.1:{port}",)
-            listener = socket.create_server(("127.0.0.1", int(self.controllers.partition(":")[2])))
-            threading.Thread(target=self.serve, args=(listener, port), daemon=True).start()
-        super().start(name, program, *arguments)
+    def create(self):
+        [port] = free_ports(1)
+        self.controller.listen = f"127.0.0.1:{port}"
+        listener = socket.create_server(("127.0.0.1", int(self.controllers.partition(":")[2])))
+        threading.Thread(target=self.serve, args=(listener, port), daemon=True).start()
+        super().create()
 
     def serve(self, listener, port):
         while True:

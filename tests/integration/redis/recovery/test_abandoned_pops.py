@@ -7,7 +7,6 @@ import struct
 import time
 import unittest
 from pathlib import Path
-from unittest import mock
 
 from cluster import Cluster, is_stopped, wait_until
 from page_rows import MeteredGateway, await_value
@@ -26,17 +25,13 @@ class AbandonedPops(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         # A group of one replica keeps its leader while the tests pause it or block its syncs.
-        cls.cluster = cluster = cls.enterClassContext(Cluster(BIN_DIR, groups=False))
-        cluster.peers = f"1={cluster.replicas[0]}"
+        cls.cluster = cluster = cls.enterClassContext(Cluster(BIN_DIR, groups=()))
         cls.stall_file = Path(cluster.work, "stall")
-        cls.start_replica()
-        await_value(lambda: cluster.ctl("join", cluster.peers, "--wait").returncode, 0)
-
-    @classmethod
-    def start_replica(cls):
-        stalling = {"LD_PRELOAD": os.path.abspath(f"{BIN_DIR}/../tests/libstall-sync.so"), "STALL_SYNC_FILE": str(cls.stall_file)}
-        with mock.patch.dict(cls.cluster.environment, stalling):
-            cls.cluster.start_replica(1, "--election-timeout=100ms", "--heartbeat=30ms")  # shortens the wait after a restart
+        [replica] = cluster.new_group(1)
+        replica.environment = {"LD_PRELOAD": os.path.abspath(f"{BIN_DIR}/../tests/libstall-sync.so"), "STALL_SYNC_FILE": str(cls.stall_file)}
+        replica.flags = ["--election-timeout=100ms", "--heartbeat=30ms"]  # shortens the wait after a restart
+        replica.start()
+        cluster.join(1)
 
     def start(self, *flags):
         self.gateway = self.enterContext(MeteredGateway(self.cluster, "--sweep-interval=24h", *flags))
@@ -177,7 +172,7 @@ class AbandonedPops(unittest.TestCase):
             self.assertRaises(ConnectionError, writer.read)
             self.pause_gateway()
             self.cluster.kill(1)
-        self.start_replica()
+        self.cluster.start_replica(1)
         with Gateway(self.cluster) as other, other.client() as client:
             await_value(lambda: client("SET", "{tag}x", "new"), "OK")
             self.gateway.process.send_signal(signal.SIGCONT)

@@ -3,7 +3,7 @@ import os
 import time
 import unittest
 
-from cluster import Cluster, free_ports, wait_until
+from cluster import Cluster, wait_until
 from page_rows import ELEMENTS, await_value, list_rows
 from redis_gateway import BIN_DIR, Gateway
 
@@ -91,16 +91,10 @@ class Deadlines(unittest.TestCase):
 
 class WrongClocks(unittest.TestCase):
     def test_no_single_clock_moves_a_deadline(self):
-        cluster = Cluster(BIN_DIR)
-        addresses = [cluster.controllers, *(f"127.0.0.1:{port}" for port in free_ports(2))]
-        peers = ",".join(f"{i}={address}" for i, address in enumerate(addresses, 1))
-        self.addCleanup(cluster.__exit__)
-        environment = cluster.environment | {"SHARDKV_CONTROLLERS": ",".join(addresses)}
-        for number in (1, 2, 3):
-            cluster.environment = shifted(environment, DAY_S) if number == 1 else environment
-            cluster.start(f"c{number}", "shardctrler", "--id", str(number), "--peers", peers, "--shards", "2")
-        cluster.start("r", "shardkv", "--group", "1", "--id", "1", "--peers", f"1={cluster.replicas[0]}")
-        await_value(lambda: cluster.ctl("join", f"1={cluster.replicas[0]}", "--wait").returncode, 0)
+        cluster = Cluster(BIN_DIR, [1], shards=2, controllers=3)
+        environment = cluster.environment
+        cluster.controller.environment = shifted(environment, DAY_S)
+        self.enterContext(cluster)
 
         gateways = [Gateway(cluster) for _ in range(3)]
         for gateway, seconds in zip(gateways, (0, DAY_S, -DAY_S), strict=True):
