@@ -85,7 +85,7 @@ def start(build, _mib):
 
 
 def cpu_seconds(machine):
-    return sum(int(path.read_text().split()[0]) for pid in (machine.process.pid, *machine.replicas().values())
+    return sum(int(path.read_text().split()[0]) for pid in machine.pids()
                for path in Path(f"/proc/{pid}/task").glob("*/schedstat")) / 1e9
 
 
@@ -118,7 +118,7 @@ def snapshot_seconds(build, mib):
             for step in ("add_learner", "catch_up", "promote"):
                 times.append(time.monotonic())
                 cluster.ctl("node", "step", number)
-                wait_for(lambda step=step: job()["step"] == step, step, 600)
+                wait_for(lambda step=step: job()["step"] == step, step, seconds=600)
             return time.monotonic() - times[1]
 
 
@@ -140,7 +140,7 @@ def repair(build, mib):
                 time.sleep(0.1)
                 return report["health"] == "healthy" and not any(
                     replica["node"] == victim.address for group in report["groups"] for replica in group["replicas"])
-            wait_for(is_replicated, "full replication", 600)
+            wait_for(is_replicated, "full replication", seconds=600)
             figures["repair after the waiting time, s"] = time.monotonic() - began - WAIT_S
     figures["repair / snapshot"] = figures["repair after the waiting time, s"] / figures["one snapshot of all data, s"]
     return figures

@@ -9,7 +9,6 @@ import contextlib
 import json
 import sys
 import time
-from pathlib import Path
 
 import grpc
 from catch_up import cpu_s
@@ -27,8 +26,7 @@ def can_write(client):
 
 
 def report(label, nodes):
-    parents = [nodes[number].process.pid for number in (1, 2, 3)]
-    pids = parents + [int(child) for pid in parents for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
+    pids = [pid for number in (1, 2, 3) for pid in nodes[number].pids()]
     time.sleep(PERIOD_S)
     shares = []
     for _ in range(3):

@@ -4,7 +4,7 @@ import re
 import shlex
 import tempfile
 
-from systems import REPLICAS, Etcd, Redis, Shardkv, run, timed, wait_until
+from systems import REPLICAS, Etcd, Redis, Shardkv, await_ready, run, timed
 
 ROW_BYTES = 16 + 128
 SMALL = "100,000 keys"
@@ -32,7 +32,7 @@ def uncached_gets(args, cluster):
                 "--value_size=128", "--compression_type=lz4", "--compression_ratio=0.55", "--bloom_bits=10",
                 f"--cache_size={budget}", "--cache_index_and_filter_blocks", "--partition_index_and_filters"]
     run(*db_bench, "--benchmarks=fillseq,flush,waitforcompaction", "--disable_wal")
-    wait_until(cluster.is_idle)
+    await_ready(cluster.is_idle)
     for turn in range(args.rounds + 1):
         ours = cluster.rate("get", keys=args.keys)
         output = run(*db_bench, "--benchmarks=readrandom", "--use_existing_db", f"--threads={args.cores}",
@@ -57,7 +57,7 @@ def keys(args):
         small_puts = small.rate("put", duration="5s")
         yield "load new keys", "op/s", args.keys / timed(large.preload, keys=args.keys), f"put, {SMALL}", small_puts
         after_load = large.rate("get", keys=args.keys)
-        wait_until(large.is_idle)
+        await_ready(large.is_idle)
         yield "get, directly after the load", "op/s", after_load, SMALL, small.rate("get")
         for _ in range(args.rounds):
             for choice in ("uniform", "zipfian"):
@@ -76,7 +76,7 @@ def keys(args):
         for _ in range(args.rounds):
             yield tail_latency(large, "put at half of peak, p99", sustained, keys=args.keys, duration="4s")
         yield from ycsb(args, large)
-        wait_until(large.is_idle)
+        await_ready(large.is_idle)
         usual = large.rate("get", keys=args.keys)
         large.processes[large.leader()].kill()
         yield "get, first 2 s after a failover", "op/s", large.rate("get", keys=args.keys, warm_up="0s"), "before", usual
@@ -93,7 +93,7 @@ def redis(args):
                    f"{name}, 64 connections", peer.requests_per_second("set", 1, 100_000))
             peak = cluster.rate("put")
             yield f"put, {SMALL}", "op/s", peak, f"{name}, 64 pipelines", peer.requests_per_second("set", 16, 400_000)
-            wait_until(peer.is_idle)
+            await_ready(peer.is_idle)
             yield (f"get, {SMALL}", "op/s", cluster.rate("get"),
                    f"{name}, 64 pipelines", peer.requests_per_second("get", 16, 1_500_000))
             yield tail_latency(cluster, f"put at half of peak, {SMALL}, p99", peak)
@@ -106,9 +106,9 @@ def etcd(args):
         peer.preload(**options)
         for operation in ("get", "put"):
             for _ in range(args.rounds):
-                wait_until(peer.is_idle)
+                await_ready(peer.is_idle)
                 ours = cluster.rate(operation, **options)
-                wait_until(cluster.is_idle)
+                await_ready(cluster.is_idle)
                 yield f"{operation}, 64 KiB values", "op/s", ours, "etcd", peer.rate(operation, **options)
 
 
@@ -129,7 +129,7 @@ def owner(cluster):
 def migrate(cluster, group):
     """Returns when the group serves the only shard."""
     cluster.ctl("move", 0, group)
-    wait_until(lambda: "move.taken_over" in (cluster.directory / "log").read_text())
+    await_ready(lambda: "move.taken_over" in (cluster.directory / "log").read_text())
 
 
 def bulk(args):
@@ -146,7 +146,7 @@ def bulk(args):
             restore = megabytes / timed(cluster.ctl, "restore", f"{files}/backup")
             yield "`load` of a JSON Lines file", "MB/s", load, "`restore`", restore
             cluster.ctl("moves", "limit", "max")
-            wait_until(cluster.is_idle)
+            await_ready(cluster.is_idle)
             seconds = timed(migrate, cluster, 3 - owner(cluster))
             yield "migration, until the handover", "MB/s", megabytes / seconds, "`restore`", restore
             seconds += timed(cluster.ctl, "wait")

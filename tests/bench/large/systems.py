@@ -11,6 +11,9 @@ import urllib.request
 from pathlib import Path
 
 from ports import free_ports
+from processes import spawn
+from servers import server_command
+from waiting import wait_until
 
 REPLICAS = (1, 2, 3)
 
@@ -29,14 +32,12 @@ def timed(function, *arguments, **options):
     return time.monotonic() - start
 
 
-def wait_until(condition):
-    deadline = time.monotonic() + 600
-    while time.monotonic() < deadline:
+def await_ready(condition):
+    def is_ready():
         with contextlib.suppress(RuntimeError, OSError):
-            if condition():
-                return
-        time.sleep(0.1)
-    raise TimeoutError("the servers were not ready after ten minutes")
+            return condition()
+
+    wait_until(is_ready, "the servers are ready", seconds=600, pause=0.1)
 
 
 def new_address():
@@ -63,9 +64,7 @@ class Servers:
         os.sync()
 
     def spawn(self, name, *command):
-        with (self.directory / "log").open("a") as log:
-            self.processes[name] = subprocess.Popen(["setpriv", "--pdeathsig", "KILL", *map(str, command)],
-                                                    stdout=log, stderr=log)
+        self.processes[name] = spawn(list(map(str, command)), None, self.directory / "log")
 
     def cpu_seconds(self, name):
         fields = Path(f"/proc/{self.processes[name].pid}/stat").read_text().rpartition(")")[2].split()
@@ -115,11 +114,10 @@ class Shardkv(Servers):
 
     def start(self, name, *flags):
         group, replica = name
-        role = [f"--group={group}", *self.target] if group else [f"--shards={self.shards}"]
-        self.spawn(name, self.servers / ("shardkv" if group else "shardctrler"), *role, *flags, "--cluster=bench",
-                   f"--id={replica}", f"--listen={self.addresses[name]}", f"--metrics={self.metrics[name]}",
-                   "--peers=" + ",".join(f"{i}={self.addresses[group, i]}" for i in REPLICAS),
-                   f"--data={self.directory}/{group}-{replica}")
+        peers = {i: self.addresses[group, i] for i in REPLICAS}
+        self.spawn(name, *server_command(self.servers, group, replica, self.directory / f"{group}-{replica}", peers),
+                   *(self.target if group else [f"--shards={self.shards}"]), *flags, "--cluster=bench",
+                   f"--listen={self.addresses[name]}", f"--metrics={self.metrics[name]}")
 
     def restart(self, *flags):
         for replica in REPLICAS:
@@ -127,7 +125,7 @@ class Shardkv(Servers):
         for replica in REPLICAS:
             self.processes[1, replica].wait()
             self.start((1, replica), *flags)
-        wait_until(self.leader)
+        await_ready(self.leader)
 
     def ctl(self, *arguments):
         return run(self.programs / "shardctl", *self.target, "--timeout=60s", *arguments)
@@ -155,7 +153,7 @@ class Etcd(Servers):
                        "--initial-cluster=" + ",".join(f"n{j}={peers[j]}" for j in REPLICAS),
                        f"--quota-backend-bytes={8 << 30}")
         self.target = ["--target=etcd", "--endpoints=" + ",".join(clients.values())]
-        wait_until(lambda: run("etcdctl", self.target[1], "put", "ready", "yes"))
+        await_ready(lambda: run("etcdctl", self.target[1], "put", "ready", "yes"))
 
 
 class Redis(Servers):
@@ -168,7 +166,7 @@ class Redis(Servers):
         self.port = free_ports(1)[0]
         self.spawn(1, f"{self.NAME}-server", "--bind", "127.0.0.1", "--port", self.port, "--dir", self.directory,
                    "--appendonly", "yes", "--appendfsync", "always", "--save", "")
-        wait_until(lambda: run(f"{self.NAME}-cli", "-p", self.port, "ping"))
+        await_ready(lambda: run(f"{self.NAME}-cli", "-p", self.port, "ping"))
 
     def requests_per_second(self, command, pipeline, requests):
         output = run(f"{self.NAME}-benchmark", "-p", self.port, "-t", command, "-c", 64, "-P", pipeline, "-d", 128,

@@ -12,6 +12,7 @@ from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "support" / "python"))
 from cluster import free_ports
+from node_layout import cpu_ticks
 from nodes import Nodes, wait_for
 from redis_gateway import Client
 
@@ -42,16 +43,6 @@ class Deployment:
             client = stack.enter_context(Client(int(self.redis_option("-p", 6379)), self.redis_option("-h", "127.0.0.1"), tls))
             assert not token or client("AUTH", token) == "OK"
             yield client
-
-
-def cpu_ticks(pid):
-    """The user and system time of a process and its descendants."""
-    try:
-        fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-        children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
-    except (FileNotFoundError, ProcessLookupError):
-        return 0
-    return sum(map(int, fields[11:15])) + sum(map(cpu_ticks, children))
 
 
 def start(stack, *command):

@@ -70,7 +70,7 @@ class ManyUsers(unittest.TestCase):
         """Otherwise a server that is ahead of reverted controllers would ignore their changes."""
         cluster = self.enterContext(Nodes(sys.argv[1]))
         create_alone(cluster)
-        credentials = grpc.ssl_channel_credentials(*((cluster[1].data / "tls" / name).read_bytes()
+        credentials = grpc.ssl_channel_credentials(*((cluster[1].tls_dir / name).read_bytes()
                                                      for name in ("ca.pem", "node.key", "node.pem")))
         channel = self.enterContext(grpc.secure_channel(controller_leader(cluster), credentials, [("grpc.enable_http_proxy", 0)]))
         requests = queue.Queue()

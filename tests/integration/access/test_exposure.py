@@ -16,6 +16,7 @@ from strangers import serves
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "support/python"))
 from checks import run_tests
+from node_layout import CONTROLLER_PORT, ENROLLMENT_PORT, FIRST_REPLICA_PORT
 from nodes import SOURCE, wait_for
 
 BIN = Path(sys.argv[1]).resolve() / "bin"
@@ -161,7 +162,7 @@ class Exposure(unittest.TestCase):
         node = [BIN / "shardkv", "node", "--data=data", "--memory=1GiB", "--cpu-priority=0"]
         for flag in (f"--listen={HOST}", *listeners):
             self.check([*node, flag], {}, REFUSED)
-        kinds = {7400: "grpc", 7402: "grpc", 7403: "grpc", 7580: "http", 7581: "http", 6379: "redis", 2379: "etcd"}
+        kinds = {7400: "grpc", CONTROLLER_PORT: "grpc", FIRST_REPLICA_PORT: "grpc", 7580: "http", 7581: "http", 6379: "redis", 2379: "etcd"}
         self.check([*node, f"--listen={HOST}", *listeners, "--insecure"], kinds, set(kinds))
         token = f"--token={secrets.token_hex(16)}"
         for insecure in BOTH:
@@ -179,13 +180,13 @@ class Exposure(unittest.TestCase):
                 self.assert_enrollment_serves_nothing_else()
 
         # The enrollment port is for machines without a certificate.
-        expected = {*when(enrolls, 7401), *when("--insecure" in command, 7581)}
-        self.check(command, kinds | ({7401: "grpc"} if enrolls else {}), expected, ready)
+        expected = {*when(enrolls, ENROLLMENT_PORT), *when("--insecure" in command, 7581)}
+        self.check(command, kinds | ({ENROLLMENT_PORT: "grpc"} if enrolls else {}), expected, ready)
         shutil.rmtree(profile, ignore_errors=True)
         self.certificate = type(self).certificate
 
     def assert_enrollment_serves_nothing_else(self):
-        with grpc.insecure_channel(f"{HOST}:7401", options=[("grpc.enable_http_proxy", 0)]) as channel:
+        with grpc.insecure_channel(f"{HOST}:{ENROLLMENT_PORT}", options=[("grpc.enable_http_proxy", 0)]) as channel:
             for method in ("/shardkv.api.v1.KeyValue/Get", "/shardkv.v1.Admin/Status", "/shardkv.v1.Kv/Batch"):
                 with self.assertRaises(grpc.RpcError) as raised:
                     channel.unary_unary(method)(b"", timeout=30)

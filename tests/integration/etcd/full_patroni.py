@@ -14,7 +14,8 @@ from pathlib import Path
 
 from checks import run_tests
 from node_keyspace import NodeKeyspace
-from nodes import is_alive, wait_for
+from nodes import wait_for
+from processes import is_alive
 from server_process import free_ports
 
 POSTGRES = max((path.parent for path in Path("/usr/lib/postgresql").glob("*/bin/initdb")), default=None)
@@ -84,13 +85,13 @@ class Member:
 class Patroni(unittest.TestCase):
     def replicate(self, primary, standby, table):
         self.assertEqual(primary.sql(f"create table {table} as select 1"), "SELECT 1")
-        wait_for(lambda: standby.sql(f"table {table}") == "1", f"{standby.name} replicates", PATIENCE_S)
+        wait_for(lambda: standby.sql(f"table {table}") == "1", f"{standby.name} replicates", seconds=PATIENCE_S)
         self.assertEqual((primary.in_recovery(), standby.in_recovery()), ("f", "t"))
 
     def test_elects_a_primary_and_fails_over(self):
         with (NodeKeyspace() as store, contextlib.closing(Member(store, "first", store.urls)) as first,
               contextlib.closing(Member(store, "second", store.urls[::-1], store.ctl("user", "token", store.user).strip())) as second):
-            wait_for(lambda: {first.in_recovery(), second.in_recovery()} == {"f", "t"}, "a primary and a standby", PATIENCE_S)
+            wait_for(lambda: {first.in_recovery(), second.in_recovery()} == {"f", "t"}, "a primary and a standby", seconds=PATIENCE_S)
             primary, standby = sorted((first, second), key=Member.in_recovery)
             self.replicate(primary, standby, "elected")
 
@@ -103,7 +104,7 @@ class Patroni(unittest.TestCase):
             self.assertNotIn("demot", primary.log.read_text().lower())
 
             primary.crash()
-            wait_for(lambda: standby.in_recovery() == "f", "the standby is promoted", PATIENCE_S)
+            wait_for(lambda: standby.in_recovery() == "f", "the standby is promoted", seconds=PATIENCE_S)
             self.assertEqual(standby.sql("table kept"), "1")
             primary.start()
             self.replicate(standby, primary, "rejoined")

@@ -83,7 +83,7 @@ class Keyspaces(KeyspaceTest):
         writer.Put(key=b"k")
 
     def test_a_node_may_use_only_etcd_rows(self):
-        files = [self.nodes[1].data / "tls" / name for name in ("ca.pem", "node.pem", "node.key")]
+        files = [self.nodes[1].tls_dir / name for name in ("ca.pem", "node.pem", "node.key")]
         for arguments in (("get", "etcd:other"), ("put", "other", "1"), ("ls", "etcd:")):
             self.assertIn("no permission", self.run_as(files, *arguments).stderr)
 
@@ -99,13 +99,13 @@ class Keyspaces(KeyspaceTest):
 
     def test_a_quota_stops_writes_until_a_compaction(self):
         etcd = self.connect(self.create("small", "--quota=256KiB", "--retention=manual"))
-        wait_for(lambda: "database space exceeded" in failure(etcd.Put, key=b"k", value=bytes(60_000)), "the quota is full", 30)
+        wait_for(lambda: "database space exceeded" in failure(etcd.Put, key=b"k", value=bytes(60_000)), "the quota is full", seconds=30)
         [alarm] = etcd.Alarm().alarms
         self.assertEqual((alarm.alarm, list(etcd.Status().errors)), (1, ["etcdserver: mvcc: database space exceeded"]))
         self.assertEqual(list(etcd.Alarm(action="DEACTIVATE", memberID=alarm.memberID, alarm="NOSPACE").alarms), [alarm])
         self.assertFalse(etcd.Alarm().alarms)
         etcd.Compact(revision=etcd.DeleteRange(key=b"k").header.revision)
-        wait_for(lambda: not failure(etcd.Put, key=b"k", value=bytes(60_000)), "the quota has room", 60)
+        wait_for(lambda: not failure(etcd.Put, key=b"k", value=bytes(60_000)), "the quota has room", seconds=60)
         self.assertFalse(etcd.Alarm().alarms)
 
     def test_a_user_restores_its_own_backup(self):

@@ -9,7 +9,8 @@ import urllib.request
 
 from etcd_client import Etcd
 from etcd_gateway import EtcdNodes, Gateway, etcdctl, free_ports, gateways
-from nodes import is_alive, wait_for
+from nodes import wait_for
+from processes import is_alive
 
 DAY_S = 24 * 3600
 BASE_PORT = 8700  # unique among the tests, because the children serve their metrics on 127.0.0.1
@@ -52,8 +53,8 @@ class Node(unittest.TestCase):
         self.assertEqual(refusal.exception.code, 401)
         samples = [f'shardkv_{name}_clients{{group="{name}",server="{name}"}}' for name in ("etcd", "redis")]
         wait_for(lambda: all(sample in get(f"http://127.0.0.1:{metrics_port}/metrics") for sample in samples), "the metrics")
-        for name in ("gateway.conf", "etcd-gateway.conf"):
-            self.assertIn(f"memory = {128 << 20}\n", (node.data / name).read_text())
+        for settings in node.gateway_settings():
+            self.assertIn(f"memory = {128 << 20}\n", settings)
         self.check_restarts()
         pid = nodes.gateway_pid(1)
         self.assertEqual(node.stop(), 0)

@@ -36,15 +36,6 @@ from redis_gateway import Client, Error, encode  # noqa: E402
 NODE_BYTES = 1 << 30
 
 
-def budgets(machine):
-    """By process ID. The node has what it does not give to its children."""
-    pid, found = machine.process.pid, {}
-    for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split():
-        config = Path(re.search("--config=([^\0]*)", Path(f"/proc/{child}/cmdline").read_text())[1])
-        found[int(child)] = (config.stem, int(re.search(r"^memory = (\d+)", config.read_text(), re.MULTILINE)[1]))
-    return found | {pid: ("node", NODE_BYTES - sum(size for _, size in found.values()))}
-
-
 def take_peak(pid):
     """Since the last call, without the program's code, which the processes share."""
     sizes = dict(re.findall(r"(\w+):\s+(\d+) kB", Path(f"/proc/{pid}/status").read_text()))
@@ -76,7 +67,7 @@ class Walk:
         for key in rpc_inputs.DISTINCT:
             self.db.put(key, bytes(len(rpc_inputs.VALUE)))
         self.log_in().close()
-        self.budgets = budgets(cluster[1]) | budgets(cluster[2]) | budgets(cluster[3])
+        self.budgets = {pid: budget for number in (1, 2, 3) for pid, budget in cluster[number].memory_budgets(NODE_BYTES).items()}
         self.bystander = stack.enter_context(subprocess.Popen(
             [sys.executable, "-B", HERE / "bystander.py", cluster.build, self.host, certs, certs / "shop"],
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True))

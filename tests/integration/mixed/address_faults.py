@@ -20,7 +20,6 @@ def swap(faults: NodeFaults, rng: random.Random) -> None:
             cluster.stop(machine)
         first.namespace, second.namespace = second.namespace, first.namespace
         first.host, second.host = second.host, first.host
-        first.address, second.address = second.address, first.address
         first.metrics, second.metrics = second.metrics, first.metrics
         for machine, other in (pair, pair[::-1]):
             # With another MAC address, it looks like a clone of the whole disk.

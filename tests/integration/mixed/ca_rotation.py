@@ -6,7 +6,7 @@ import subprocess
 import time
 from pathlib import Path
 
-from cluster import PATIENCE_S, ManualCluster, Shardctl, expect, wait_until
+from cluster import PATIENCE_S, ManualCluster, Shardctl, expect, holds_within
 
 CERTS_SH = Path(__file__).resolve().parents[3] / "deploy" / "certs.sh"
 CLIENT_RELOAD_S = 11  # the library reads its files every ten seconds
@@ -20,7 +20,7 @@ def run_step(cluster: ManualCluster, step: str) -> None:
     for server, _ in reloads:
         assert server.process is not None
         server.process.send_signal(signal.SIGHUP)
-    expect(wait_until(lambda: all(server.log.read_bytes().count(b"tls.renewed") > count for server, count in reloads),
+    expect(holds_within(lambda: all(server.log.read_bytes().count(b"tls.renewed") > count for server, count in reloads),
                       PATIENCE_S), f"a server did not reload its certificates after 'rotate {step}'")
 
 

@@ -15,8 +15,7 @@ import signal
 import subprocess
 import threading
 import time
-from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import IO, Any, Protocol
@@ -26,8 +25,13 @@ from network import HOST_COUNT, Network
 
 import shardkv
 
+# isort: split
+# network.py has put the harness on the path.
+import processes as harness
+from servers import CONTROLLERS, server_command
+from waiting import holds_within  # noqa: F401
+
 PATIENCE_S = 120  # for anything that must happen eventually
-CONTROLLERS = 0  # their group ID
 USERS = ("root", "tenant", "worker", "analyst")
 TLS_VARIABLES = ("SHARDKV_TLS_CA", "SHARDKV_TLS_CERT", "SHARDKV_TLS_KEY")
 # With these commands the test observes the cluster. Most give each replica only two seconds to connect and reply.
@@ -35,9 +39,6 @@ OBSERVER_COMMANDS = ("health", "node", "query", "scrub", "status", "wait")
 OBSERVER = "shardctl-observer"
 EVENT = re.compile(r"^\S+ \w+ ((?:\w+=\S+ )*)([\w.]+)(.*)", re.MULTILINE)
 FIELD = re.compile(r'(\w+)="?([^\s"]*)')
-
-# The parent-death signal follows the thread that forked, so one long-lived thread starts all processes.
-_spawner = ThreadPoolExecutor(1)
 
 
 class Violation(Exception):
@@ -52,9 +53,7 @@ def expect(condition: object, message: str) -> None:
 def spawn(command: list[str], environment: dict[str, str], stdout: int | IO[bytes],
           stderr: int | IO[bytes]) -> subprocess.Popen[bytes]:
     """Starts a process that cannot outlive the test."""
-    return _spawner.submit(
-        lambda: subprocess.Popen(["setpriv", "--pdeathsig=KILL", *command], env=environment, stdin=subprocess.DEVNULL,
-                                 stdout=stdout, stderr=stderr, start_new_session=True)).result()
+    return harness.spawn(command, environment, stdout=stdout, stderr=stderr, start_new_session=True)
 
 
 def terminate(processes: dict[str, subprocess.Popen[bytes]]) -> None:
@@ -123,10 +122,12 @@ class Shardctl:
 class Process(Protocol):
     """A server, a node or a gateway."""
 
-    address: str
     bin_dir: Path
     process: subprocess.Popen[bytes] | None
     log_offset: int
+
+    @property
+    def address(self) -> str: ...
 
     @property
     def log(self) -> Path: ...
@@ -459,11 +460,9 @@ class ManualCluster(Cluster):
 
     def start(self, server: Server) -> None:
         group = self.groups[server.group]
-        program = ["shardctrler"] if group.id == CONTROLLERS else ["shardkv", f"--group={group.id}"]
-        peers = ",".join(f"{peer.id}={peer.address}" for peer in group.servers)
-        command = [*self.network.command_prefix(server.host), str(server.bin_dir / program[0]), *program[1:],
-                   f"--id={server.id}", f"--peers={peers}", f"--data={server.data}", "--election-timeout=500ms",
-                   *SMALL_LOG, *group.flags]
+        peers = {peer.id: peer.address for peer in group.servers}
+        command = [*self.network.command_prefix(server.host), *server_command(server.bin_dir, group.id, server.id, server.data, peers),
+                   "--election-timeout=500ms", *SMALL_LOG, *group.flags]
         if group.id != CONTROLLERS:
             server.metrics = server.metrics or self.network.new_address(server.host)
             command.append(f"--metrics={server.metrics}")
@@ -511,25 +510,16 @@ def scratch_cluster(source: Cluster, directory: Path) -> Iterator[Shardctl]:
     shutil.rmtree(directory, ignore_errors=True)
     directory.mkdir()
     with contextlib.ExitStack() as stack:
-        def start(program: str, address: str, flag: str) -> None:
-            command = [str(source.bin_dir / program), "--id=1", f"--peers=1={address}", f"--data={directory / program}",
-                       "--election-timeout=50ms", "--heartbeat=20ms", flag, *SMALL_LOG]
-            with open(directory / f"{program}.log", "ab") as log:
+        def start(group: int, address: str, *flags: str) -> None:
+            command = [*server_command(source.bin_dir, group, 1, directory / str(group), {1: address}),
+                       "--election-timeout=50ms", "--heartbeat=20ms", *flags, *SMALL_LOG]
+            with open(directory / f"{group}.log", "ab") as log:
                 process = spawn(command, environment, log, log)
             stack.callback(process.wait)
             stack.callback(process.kill)
 
-        start("shardctrler", controller, "--shards=4")
+        start(CONTROLLERS, controller, "--shards=4")
         ctl.until_done("query")
-        start("shardkv", replica, "--group=1")
+        start(1, replica)
         ctl.until_done("join", "--wait", f"1={replica}", done_if="already")
         yield ctl
-
-
-def wait_until(condition: Callable[[], object], timeout_s: float) -> bool:
-    deadline = time.monotonic() + timeout_s
-    while not condition():
-        if time.monotonic() >= deadline:
-            return False
-        time.sleep(0.05)
-    return True

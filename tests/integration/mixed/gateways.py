@@ -19,9 +19,9 @@ from cluster import (
     Shardctl,
     Violation,
     expect,
+    holds_within,
     spawn,
     tls_files,
-    wait_until,
 )
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "support" / "python"))
@@ -115,7 +115,7 @@ class Gateway:
             with socket.socket() as probe:
                 return probe.connect_ex(("127.0.0.1", self.port)) == 0
 
-        expect(wait_until(listens, PATIENCE_S), f"{self} does not open its port; see {self.log}")
+        expect(holds_within(listens, PATIENCE_S), f"{self} does not open its port; see {self.log}")
 
     def kill_during_command(self) -> None:
         """If no command is sent for a second, the clients are already waiting for replies."""

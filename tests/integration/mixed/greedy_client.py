@@ -17,8 +17,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import grpc
-from cluster import expect, wait_until
+from cluster import expect, holds_within
 from gateways import Connection, Disconnected, Gateways, Refused
+from node_layout import ENROLLMENT_PORT, NODE_PORT
 
 if TYPE_CHECKING:
     from node_faults import NodeFaults
@@ -73,7 +74,7 @@ def call_without_credentials(faults: NodeFaults, over: threading.Event, rng: ran
         files = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
         resource.setrlimit(resource.RLIMIT_NOFILE, (files, files))
         while not over.is_set():
-            for port in (7400, 7401):
+            for port in (NODE_PORT, ENROLLMENT_PORT):
                 hold_idle(rng.choice(faults.cluster.machines).host, port)
                 repeat_handshakes(rng.choice(faults.cluster.machines).host, port)
             if gateways is not None:
@@ -159,7 +160,7 @@ def run(faults: NodeFaults, rng: random.Random) -> None:
         db.put(BLOCKING_KEY, bytes(raw_connections.BLOCKING_BYTES))
         drops = count_drops()
         cancel_unread("/shardkv.api.v1.KeyValue/Get")  # any node serves it, so a change of leader does not matter
-        expect(wait_until(lambda: count_drops() > drops, 30), "no server closed a connection that cancels calls and does not read")
+        expect(holds_within(lambda: count_drops() > drops, 30), "no server closed a connection that cancels calls and does not read")
         threads = [threading.Thread(target=take_all, args=(random.Random(rng.random()),)),
                    threading.Thread(target=append_in_costly_batches, args=(faults, over, db)),
                    threading.Thread(target=call_without_credentials, args=(faults, over, random.Random(rng.random())))]

@@ -9,7 +9,7 @@ import time
 from typing import TYPE_CHECKING, Any
 
 from backups import check_point, listed
-from cluster import PATIENCE_S, expect, wait_until
+from cluster import PATIENCE_S, expect, holds_within
 from keys import SHARD_COUNT, SHARD_WITHOUT_TTLS, tag_of
 from node_cluster import SHARDS
 from redis_large import RedisLargeCommits
@@ -56,7 +56,7 @@ class Recording:
 
     def catch_up(self) -> None:
         time_ms = now_ms()
-        expect(wait_until(lambda: time.sleep(0.2) or any(span["to_unix_ms"] > time_ms
+        expect(holds_within(lambda: time.sleep(0.2) or any(span["to_unix_ms"] > time_ms
                                                          for span in listed(self.ctl, self.place, "journal")), PATIENCE_S),
                f"the journal in {self.place} does not advance")
 
@@ -70,7 +70,7 @@ def during_large_commit(faults: NodeFaults) -> int | None:
     def newest() -> list[Write]:
         return [write for write in large.wide + large.blobs[::2] if write.sent > began and write.outcome == Outcome.DONE]
 
-    expect(wait_until(newest, PATIENCE_S), "the gateways make no large commit")
+    expect(holds_within(newest, PATIENCE_S), "the gateways make no large commit")
     write = newest()[0]
     return int((0.2 * write.sent + 0.8 * write.acknowledged - now() + time.time()) * 1000)
 

@@ -8,7 +8,7 @@ import signal
 import subprocess
 from typing import TYPE_CHECKING
 
-from cluster import CONTROLLERS, PATIENCE_S, expect, plain_environment, wait_until
+from cluster import CONTROLLERS, PATIENCE_S, expect, holds_within, plain_environment
 from node_cluster import MACHINES_MIN, Machine, NodeCluster
 
 if TYPE_CHECKING:
@@ -31,7 +31,7 @@ def isolate_leader(cluster: NodeCluster, group: int) -> Machine:
         cluster.read_logs()
         return cluster.group_events[group, "raft.role"] > changes
 
-    expect(wait_until(has_stepped_down, PATIENCE_S), f"{leader} still leads term {term} without its followers")
+    expect(holds_within(has_stepped_down, PATIENCE_S), f"{leader} still leads term {term} without its followers")
     return cluster.leaders[group][1]
 
 
@@ -63,7 +63,7 @@ def lose_machines(faults: NodeFaults, rng: random.Random) -> None:
         for machine in lost:
             cluster.start(machine)
         faults.wait(lambda: not any(machine.stored() for machine in lost), "the lost machines set their replicas aside")
-        former = shutil.copytree(lost[0].data / "tls", lost[0].data.with_suffix(".tls"), dirs_exist_ok=True)
+        former = shutil.copytree(lost[0].tls_dir, lost[0].data.with_suffix(".tls"), dirs_exist_ok=True)
         for machine in lost:
             cluster.replace_disk(machine)
         faults.settle()
@@ -73,7 +73,7 @@ def lose_machines(faults: NodeFaults, rng: random.Random) -> None:
             return query.code != 0 and "certificate of" in query.err
 
         # The removal may have just finished, and each node learns of it from its next heartbeat.
-        expect(wait_until(is_refused, KEY_LIST_DELAY_S), "the cluster still accepts a lost machine's key")
+        expect(holds_within(is_refused, KEY_LIST_DELAY_S), "the cluster still accepts a lost machine's key")
 
 
 def run(faults: NodeFaults, rng: random.Random, name: str) -> None:
@@ -87,8 +87,8 @@ def run(faults: NodeFaults, rng: random.Random, name: str) -> None:
         survivor = isolate_leader(cluster, group)
         with cluster.crashing(group):
             for machine in cluster.servers():
-                for path in machine.stored():
-                    if machine is not survivor and path.name.startswith(f"{group}-"):
+                for path in machine.replica_dirs(group):
+                    if machine is not survivor:
                         shutil.rmtree(path)
         cluster.read_logs()
         del cluster.instance_ids[group]

@@ -17,6 +17,8 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "support"))
+sys.path.append(str(Path(__file__).resolve().parents[2] / "support" / "python"))
+from node_layout import ALL_PORTS
 from ports import free_ports
 
 HOST_COUNT = 15  # three controllers and four groups of three
@@ -110,7 +112,7 @@ class Network:
     def firewalled(self, host: int, incoming: bool) -> Iterator[None]:
         """Drops the connections to a node's ports, or those that it opens to other nodes."""
         assert self.can_partition
-        rule = f"from {self.ip(host)} ipproto tcp {'sport' if incoming else 'dport'} 7400-7449 priority 1 blackhole"
+        rule = f"from {self.ip(host)} ipproto tcp {'sport' if incoming else 'dport'} {ALL_PORTS} priority 1 blackhole"
         _ip([f"rule add {rule}"])
         try:
             yield

@@ -25,16 +25,16 @@ from cluster import (
     Process,
     Shardctl,
     expect,
+    holds_within,
     plain_environment,
     spawn,
-    wait_until,
 )
 from keys import SHARD_COUNT
 from network import Network
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "support" / "python"))
-import nodes
 from machine_faults import MachineFaults
+from node_layout import NODE_PORT, NodeLayout
 
 MACHINES_MIN, MACHINES_MAX = 3, 5
 ADDRESS_COUNT = MACHINES_MAX + 1
@@ -42,23 +42,22 @@ ADDRESS_COUNT = MACHINES_MAX + 1
 SHARDS = 2 * SHARD_COUNT
 
 
-class Machine(nodes.Machine):
+class Machine(NodeLayout):
     """One machine's life. A later machine may have the same address, but has a new directory and log."""
 
     def __init__(self, cluster: NodeCluster, host: int, number: int) -> None:
+        super().__init__(cluster.network.ip(host), cluster.directory / f"node{number}")
         self.namespace = host
-        self.host = cluster.network.ip(host)
-        self.address = f"{self.host}:7400"
         self.metrics = f"{self.host}:9400"
         self.bin_dir = cluster.server_bin_dir
-        self.data = cluster.directory / f"node{number}"
-        self.log = self.data.with_suffix(".log")
         self.log_offset = 0
-        self.process = None
-        self.flags = []
         self.faults = cluster.faults_build and MachineFaults(cluster.faults_build, self.data.with_suffix(".faults"))
         self.led_term = 0  # the last term in which its controller was the leader
         self.expected_exits: collections.Counter[int] = collections.Counter()  # by group
+
+    def set_faults(self, **faults: int) -> None:
+        assert self.faults, "the round has no library of machine faults"
+        self.faults.set(**faults)
 
     def __str__(self) -> str:
         return f"{self.data.name} ({self.host})"
@@ -72,7 +71,7 @@ class NodeCluster(Cluster):
         self.scratch_certs = directory / "scratch-certs"  # the built-in CA certifies only nodes and users
         self._make_certificates(self.scratch_certs)
         # Clients keep this list for the whole round. Some of its addresses have no machine.
-        self.controllers = ",".join(f"{network.ip(host)}:7400" for host in range(ADDRESS_COUNT))
+        self.controllers = ",".join(f"{network.ip(host)}:{NODE_PORT}" for host in range(ADDRESS_COUNT))
         self.machines: list[Machine] = []
         self.settings: list[str] = []  # further ones, for all replicas
         self.server_settings: list[str] = []  # further ones, for data replicas
@@ -107,7 +106,7 @@ class NodeCluster(Cluster):
             self.lone_image = self.take_image(self.machines[0])
             while len(self.machines) < MACHINES_MIN:
                 self._add(flags)
-            expect(wait_until(lambda: time.sleep(0.2) or len(set(self.owners())) == MACHINES_MIN, 2 * PATIENCE_S),
+            expect(holds_within(lambda: time.sleep(0.2) or len(set(self.owners())) == MACHINES_MIN, 2 * PATIENCE_S),
                    "the cluster does not grow")
             self.ctl.until_done("node", "wait")
 
@@ -164,8 +163,8 @@ class NodeCluster(Cluster):
         return stalls | faults | {"LD_PRELOAD": f"{faults['LD_PRELOAD']} {stalls.get('LD_PRELOAD', '')}"}
 
     def command(self, machine: Machine) -> list[str]:
-        return [*self.network.command_prefix(machine.namespace), str(machine.bin_dir / "shardkv"), "node",
-                f"--data={machine.data}", f"--listen={machine.host}", f"--metrics={machine.metrics}", "--cpu-priority=0",
+        return [*self.network.command_prefix(machine.namespace), *machine.node_command(machine.bin_dir),
+                f"--metrics={machine.metrics}", "--cpu-priority=0",
                 "--memory=1GiB", f"--server-config={self.directory / 'server.conf'}",
                 f"--controller-config={self.directory / 'controller.conf'}", *machine.flags]
 

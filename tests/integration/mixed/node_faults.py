@@ -60,6 +60,7 @@ import support_bundle
 from bulk import Bulk
 from cluster import CONTROLLERS, PATIENCE_S, Violation, expect
 from node_cluster import MACHINES_MAX, MACHINES_MIN, SHARDS, Machine, NodeCluster
+from node_layout import group_of
 from repair_failover import RepairFailover
 from workload import SLOW_STEP_S, Round, now
 
@@ -141,12 +142,9 @@ class NodeFaults:
             voters = {replica["node"] for replica in group["replicas"] if replica["role"] in ("leader", "voter") and replica["up"]}
             if not len(voters & up) == len(group["replicas"]) == self.copies:
                 return f"group {group['id']} has the replicas {group['replicas']}"
-        for address, machine in machines.items():
-            assigned = {f"{group['id']}-{replica['id']}" for group in report["groups"] for replica in group["replicas"]
-                        if replica["node"] == address}
-            stored = {path.name for path in [*machine.stored(), *machine.data.glob("trash/*")]}
-            if stored != assigned:
-                return f"{machine} stores {sorted(stored)} instead of {sorted(assigned)}"
+        for machine in machines.values():
+            if misplaced := machine.misplaced_replicas(report, with_trash=True):
+                return f"the disk of {machine} and the report differ in the replicas {sorted(misplaced)}"
         return None
 
     def settle(self) -> dict[str, Any]:
@@ -379,7 +377,7 @@ class NodeFaults:
         machine, image, self.cluster.lone_image = self.cluster.machines[0], self.cluster.lone_image, None
         if image is None:  # once per round, because later faults move the machine's replicas away
             return
-        groups = [int(path.name.split("-")[0]) for path in image.stored()]
+        groups = [group_of(path) for path in image.stored()]
         (rng.choice(image.stored()) / "vouchers").unlink()  # as on a disk from before 0.4.0
         with self.round.injecting("revert-to-alone", str(machine)):
             self.cluster.revert(machine, image)

@@ -23,7 +23,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 from bulk import Bulk
-from cluster import CONTROLLERS, PATIENCE_S, expect, wait_until
+from cluster import CONTROLLERS, PATIENCE_S, expect, holds_within
 from keys import tag_of
 from node_cluster import SHARDS, Machine
 
@@ -88,7 +88,7 @@ class RepairFailover:
             db.delete(key, timeout=PATIENCE_S)
 
     def is_copying(self) -> bool:
-        return any(self.target.data.glob(f"replicas/{self.group}-*/{INCOMING}"))
+        return any(any(path.glob(INCOMING)) for path in self.target.replica_dirs(self.group))
 
     def has_begun(self, step: str, membership_changes: int) -> bool:
         """Whether the step has had an effect."""
@@ -136,7 +136,7 @@ class RepairFailover:
                 os.kill(self.learner, signal.SIGCONT)
                 self.wait(self.is_copying, f"{self.target} receives a Raft snapshot")
             # The leader acts only on a fresh view, so it may not act at all.
-            begun = wait_until(lambda: self.has_begun(step, changes), 1.5)
+            begun = holds_within(lambda: self.has_begun(step, changes), 1.5)
             self.expect_running(step, direct)
             self.round.note(f"repair-failover: {'cuts off' if cut else 'kills'} the controller leader on {leader} in step {step} "
                             f"of group {self.group}, {'after' if begun else 'before'} its effect", show=True)
@@ -146,7 +146,7 @@ class RepairFailover:
                 self.await_leader(term)
             else:
                 leader.expected_exits[CONTROLLERS] += 1
-                os.kill(leader.replicas()[CONTROLLERS], signal.SIGKILL)
+                leader.signal_replica(CONTROLLERS, signal.SIGKILL)
         self.await_leader(term)
 
     def await_leader(self, after_term: int) -> None:

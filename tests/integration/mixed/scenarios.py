@@ -22,7 +22,7 @@ import ca_rotation
 import sst_migration
 from backups import PointInTime, check_restore
 from bulk import Bulk
-from cluster import PATIENCE_S, expect, wait_until
+from cluster import PATIENCE_S, expect, holds_within
 from faults import Faults
 from keys import SHARD_COUNT, SHARD_WITHOUT_TTLS, key_in
 from ttl import VALUE, Ttls
@@ -52,7 +52,7 @@ def load_young_group(round_: Round, with_backup: bool) -> None:
     place, rng = round_.directory / "first-backup", round_.random(YOUNG_BACKUP)
     backup = cluster.ctl.start("backup", place, "--rate=10kB/s")
     try:
-        wait_until(lambda: any(place.rglob("*.rows*")) or backup.poll() is not None, 10)
+        holds_within(lambda: any(place.rglob("*.rows*")) or backup.poll() is not None, 10)
         for _ in range(20):
             Write().perform(lambda: bulk.db.put("volume/first", rng.randbytes(1 << 20), timeout=PATIENCE_S))
         Write().perform(lambda: bulk.db.delete("volume/first", timeout=PATIENCE_S))
@@ -94,14 +94,14 @@ class Scenarios:
 
         def caught_up() -> None:
             moment = now()
-            wait_until(lambda: not isinstance(watches, Watches) or watches.all_past(moment), 10)
+            holds_within(lambda: not isinstance(watches, Watches) or watches.all_past(moment), 10)
 
         with self.faults.injecting("unwatched-join", "a new group joins while the watchers are away"):
             group = self.cluster.start_group(buffer_mib=1)
             caught_up()
             self.round.watchers_away = True
             try:
-                wait_until(lambda: (not isinstance(watches, Watches) or watches.all_away())
+                holds_within(lambda: (not isinstance(watches, Watches) or watches.all_away())
                            and (not isinstance(pitr, PointInTime) or pitr.follower is None), 10)
                 self.cluster.join(group)
                 time.sleep(0.5)
@@ -134,7 +134,7 @@ class Scenarios:
                 outcome = pool.submit(lease.write.perform, lambda: db.txn(*lease.steps(home), timeout=60))
                 time.sleep(0.2)
                 self.ctl("move", "--force", shard, target.id)
-                wait_until(lambda: installs() > before, 8)
+                holds_within(lambda: installs() > before, 8)
             outcome.result()
             self.cluster.await_migrations()
             began = now()
@@ -204,7 +204,7 @@ class Scenarios:
         self.round.count("lull")
         self.round.lull = True
         try:
-            wait_until(self.round.matrix.is_idle, 40)
+            holds_within(self.round.matrix.is_idle, 40)
             lease = self.ttls.new_lease(shard, 600)
             lease.write.perform(lambda: self.ttls.db.put(lease.key, VALUE, ttl=lease.ttl_s, timeout=PATIENCE_S))
             time.sleep(QUIET_S)

@@ -4,7 +4,7 @@ from __future__ import annotations
 import random
 import signal
 
-from cluster import PATIENCE_S, Group, expect, wait_until
+from cluster import PATIENCE_S, Group, expect, holds_within
 from faults import Faults
 from keys import SHARD_COUNT, key_in
 
@@ -20,7 +20,7 @@ def migrate(faults: Faults, shard: int, target: Group, kill_leader: bool) -> Non
     cluster, before = faults.cluster, ingestions(target, shard)
     victim = cluster.leader(target) or target.servers[0]
     faults.move(shard, target.id)
-    expect(wait_until(lambda: ingestions(target, shard) > before, PATIENCE_S), f"group {target.id} ingested no SST file")
+    expect(holds_within(lambda: ingestions(target, shard) > before, PATIENCE_S), f"group {target.id} ingested no SST file")
     if kill_leader:
         cluster.stop(victim, signal.SIGKILL)
         cluster.start(victim)

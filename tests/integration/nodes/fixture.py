@@ -38,10 +38,7 @@ class NodesTest(unittest.TestCase):
             wanted = copies if group["id"] != 0 else min(max(copies, 3), up)
             self.assertEqual((len(nodes & live), len(group["replicas"])), (wanted, wanted), group)
         for name in live:
-            assigned = {f"{group['id']}-{replica['id']}" for group in report["groups"] for replica in group["replicas"]
-                        if replica["node"] == name}
-            wait_for(lambda name=name, assigned=assigned: {path.name for path in cluster.at(name).stored()} == assigned,
-                     f"{name} stores only {assigned}")
+            wait_for(lambda name=name: not cluster.at(name).misplaced_replicas(report), f"{name} stores only its replicas")
         return report
 
     def assert_balanced(self, cluster: Nodes, up: int) -> None:

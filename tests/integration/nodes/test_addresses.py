@@ -6,6 +6,7 @@ import shutil
 import socket
 
 from fixture import NodesTest, main
+from node_layout import CONTROLLER_PORT, FIRST_REPLICA_PORT
 from nodes import wait_for
 from test_security import make_certificates, tls_flags
 
@@ -126,7 +127,7 @@ class Addresses(NodesTest):
 
             # With the first machine, the clone would be a quorum that the other two know nothing of.
             cluster[2].stop()
-            (clone.data / "copy").unlink()
+            clone.copy_marker.unlink()
             clone.start()
             self.assertNotEqual(cluster.run("put", "a", "b", "--timeout=20s").returncode, 0)
             self.assertFalse(clone.logged("node.ready"))
@@ -172,8 +173,8 @@ class Addresses(NodesTest):
                     listener.accept()[0].close()
                     return False
                 return True
-            for port in (7402, 7403):
-                wait_for(lambda port=port: is_quiet(port), f"nothing connects to the old port {port}", 30)
+            for port in (CONTROLLER_PORT, FIRST_REPLICA_PORT):
+                wait_for(lambda port=port: is_quiet(port), f"nothing connects to the old port {port}", seconds=30)
 
 
 if __name__ == "__main__":

@@ -7,43 +7,28 @@ import os
 import subprocess
 
 from fixture import NodesTest, main
+
+# isort: split
+from cluster import Cluster
 from nodes import SOURCE, wait_for
+from servers import addresses
 
 OLD = os.environ["SHARDKV_OLD_BIN_DIR"]
 PORTS = {0: 7000, 1: 7100, 2: 7101}
 
 
-class HandCluster(contextlib.AbstractContextManager):
-    """Three controllers and two groups, on the first three machines."""
+class ClusterOnMachines(Cluster):
+    """Three controllers and two groups of the old release, on the first three machines."""
 
-    def __init__(self, cluster, tls):
-        self.cluster = cluster
-        self.tls = tls
-        self.processes = {}
-        self.controllers = self.addresses(0)
+    def __init__(self, nodes, tls):
+        self.nodes = nodes
+        super().__init__(OLD, (3, 3), shards=16, controllers=3, name="prod", flags=["--cpu-priority=0"], work=nodes.work)
+        self.environment = nodes.environment | {"SHARDKV_CLUSTER": self.name, "SHARDKV_CONTROLLERS": self.controllers}
+        for server in self.servers():
+            server.flags = tls(f"n{server.id}")
 
-    def addresses(self, group):
-        return ",".join(f"{self.cluster[number].host}:{PORTS[group]}" for number in (1, 2, 3))
-
-    def start(self, bin_dir, group, number):
-        work = self.cluster.work
-        peers = ",".join(f"{i}={address}" for i, address in enumerate(self.addresses(group).split(","), 1))
-        program = ["shardkv", f"--group={group}", f"--controllers={self.controllers}"] if group else ["shardctrler", "--shards=16"]
-        with (work / f"hand{group}-{number}.log").open("ab") as log:
-            self.processes[group, number] = subprocess.Popen(
-                [f"{bin_dir}/{program[0]}", *program[1:], "--cluster=prod", f"--id={number}", f"--peers={peers}",
-                 f"--data={work}/hand{group}-{number}", "--cpu-priority=0", *self.tls(f"n{number}")],
-                stderr=log, env=self.cluster.environment)
-
-    def stop(self, key):
-        process = self.processes.pop(key)
-        process.terminate()
-        process.wait(60)
-
-    def __exit__(self, *error):
-        for process in self.processes.values():
-            process.kill()
-            process.wait()
+    def new_address(self, group, number):
+        return f"{self.nodes[number].host}:{PORTS[group]}"
 
 
 class Adoption(NodesTest):
@@ -51,20 +36,20 @@ class Adoption(NodesTest):
         def old_ctl(*arguments):
             return subprocess.run([f"{OLD}/shardctl", *cluster.ctl_flags, "--timeout=30s", *arguments], env=cluster.environment,
                                   capture_output=True, text=True, timeout=120, check=True).stdout.strip()
-        with HandCluster(cluster, tls) as hand:
+        with contextlib.closing(ClusterOnMachines(cluster, tls)) as hand:
             cluster.ctl_flags = [f"--controllers={hand.controllers}", *tls("root")]
-            for group in PORTS:
-                for number in (1, 2, 3):
-                    hand.start(OLD, group, number)
-            old_ctl("join", f"1={hand.addresses(1)}", f"2={hand.addresses(2)}", "--force", "--wait")
+            for server in hand.servers():
+                server.start()
+            old_ctl("join", f"1={addresses(hand.groups[1])}", f"2={addresses(hand.groups[2])}", "--force", "--wait")
             if tls("root"):
                 old_ctl("user", "add", "root", "--role=admin")
                 old_ctl("auth", "enable")
             self.put_rows(cluster, hand.controllers, **client_options)
             with cluster.load(hand.controllers, **client_options) as db:
-                for key in list(hand.processes):
-                    hand.stop(key)
-                    hand.start(cluster.bin, *key)
+                hand.bin_dir = cluster.bin
+                for server in hand.servers():
+                    server.stop(timeout=60)
+                    server.start()
                     wait_for(lambda: cluster.run("health").returncode == 0, "the upgraded server is back")
                 self.assert_fails(cluster.run("node", "list"), 4, "run by hand")
                 cluster.ctl("upgrade", "finish")
@@ -80,8 +65,8 @@ class Adoption(NodesTest):
                 cluster.ctl_flags[0] = f"--controllers={cluster.addresses}"
                 self.assertEqual(old_ctl("get", "row/7"), f"{7:0100}")
                 self.assertIn("safe to stop", cluster.ctl("node", "adopt", "--wait-timeout=120s"))
-                for key in list(hand.processes):
-                    hand.stop(key)
+                for server in hand.servers():
+                    server.stop(timeout=60)
                 report = self.assert_placed(cluster, copies=3, up=3)
                 self.assertEqual((report["cluster"], [group["id"] for group in report["groups"]]), ("prod", [0, 1, 2, 3]))
                 cluster.ctl("node", "set", "--repair-after=3s")

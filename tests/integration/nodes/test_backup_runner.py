@@ -7,7 +7,8 @@ import time
 from pathlib import Path
 
 from fixture import main
-from nodes import is_alive, wait_for
+from nodes import wait_for
+from processes import is_alive
 from test_backups import (
     CREDENTIALS,
     DAILY,
@@ -16,7 +17,6 @@ from test_backups import (
     await_point,
     await_state,
     listing,
-    runner_of,
     s3_server,
     state,
     until,
@@ -31,7 +31,7 @@ def await_verification(cluster):
 
 def runner_flags(cluster):
     """The flags for the runner's certificate, and the one for its token."""
-    process = Path(f"/proc/{runner_of(cluster[1])}")
+    process = Path(f"/proc/{cluster[1].backup_runner_pid()}")
     token = cluster.work / "token"
     token.touch(0o600)
     for path in (process / "fd").iterdir():
@@ -221,7 +221,7 @@ class Runner(BackupsTest):
 
             # The controllers withdraw the point before the next runner starts.
             await_point(cluster)
-            os.kill(runner_of(cluster[1]), signal.SIGKILL)
+            os.kill(cluster[1].backup_runner_pid(), signal.SIGKILL)
             journal.parent.rename(cluster.work / "unmounted")
             found = await_state(cluster, lambda found: found["restorable_at_ms"] == 0, "the point is withdrawn")
             self.assertIn("process exited", found["error"])
@@ -258,10 +258,10 @@ class Runner(BackupsTest):
 
             faults.add("down")
             cluster.ctl("put", "key", "value")
-            wait_for(lambda: state(cluster)["error"], "an error", 180)
+            wait_for(lambda: state(cluster)["error"], "an error", seconds=180)
             self.assertNotEqual(state(cluster)["restorable_at_ms"], 0)
             faults.clear()
-            wait_for(lambda: not state(cluster)["error"], "the next runner succeeds", 180)
+            wait_for(lambda: not state(cluster)["error"], "the next runner succeeds", seconds=180)
             point_ms = await_point(cluster)["restorable_at_ms"]
             cluster.ctl("delete", "key")
             cluster.ctl("restore", *destination, until(point_ms))
@@ -278,7 +278,7 @@ class Runner(BackupsTest):
             destination = self.schedule_to_bucket(cluster, Handler)
             await_verification(cluster)
             cluster.ctl("put", "key", "first")
-            runner = runner_of(cluster[1])
+            runner = cluster[1].backup_runner_pid()
             cluster.ctl("backup", "schedule", "off")
             wait_for(lambda: not is_alive(runner), "the runner exits")
             with follower(cluster, cluster.bin, *destination):

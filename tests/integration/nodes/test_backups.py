@@ -15,8 +15,9 @@ from http.server import ThreadingHTTPServer
 from pathlib import Path
 
 from fixture import NodesTest, main
-from nodes import is_alive, wait_for
+from nodes import wait_for
 from ordered import add, merge, move, ranges, split
+from processes import is_alive
 from test_ca import create_key
 
 sys.path.append(str(Path(__file__).resolve().parents[1] / "backup"))
@@ -46,12 +47,6 @@ def until(time_ms):
     return f"--until={datetime.datetime.fromtimestamp(time_ms / 1000, datetime.UTC).isoformat(timespec='milliseconds')}"
 
 
-def runner_of(machine):
-    pid = machine.process.pid
-    children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
-    return next(int(child) for child in children if "schedule" in Path(f"/proc/{child}/cmdline").read_text())
-
-
 def listing(cluster, *destination):
     return json.loads(cluster.ctl("backup", "ls", "--json", *destination))
 
@@ -74,7 +69,7 @@ class BackupsTest(NodesTest):
 
 class Backups(BackupsTest):
     def assert_secret(self, cluster, secret):
-        runner = runner_of(cluster.at(state(cluster)["node"]))
+        runner = cluster.at(state(cluster)["node"]).backup_runner_pid()
         files = [*cluster.work.glob("*.log"), *cluster.work.glob("*/node.json"), Path(f"/proc/{runner}/cmdline")]
         bundle = cluster.work / "bundle.tar.gz"
         cluster.ctl("support-bundle", str(bundle))
@@ -102,7 +97,7 @@ class Backups(BackupsTest):
 
             # A frozen runner keeps its locks and its open journal file.
             second = cluster.at(await_point(cluster)["node"])
-            frozen = [runner_of(second), second.process.pid]
+            frozen = [second.backup_runner_pid(), second.process.pid]
             for pid in frozen:
                 os.kill(pid, signal.SIGSTOP)
             (cluster.profile / "controllers").write_text(first.address)

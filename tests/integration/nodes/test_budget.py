@@ -15,7 +15,7 @@ from fixture import NodesTest, main
 # isort: split
 from key_value_api import KeyValue, trailers
 from nodes import wait_for
-from test_backups import DAILY, await_point, await_state, runner_of
+from test_backups import DAILY, await_point, await_state
 
 MIB = 1 << 20
 NODE_SHARE_MIB, RUNNER_SHARE_MIB = 192, 128  # of --memory=1GiB
@@ -109,9 +109,9 @@ class Budget(NodesTest):
 
     def test_CancelledCalls(self):
         self.start(with_metrics=True)
-        kv, keys = self.connect("heavy", f"{self.nodes[1].host}:7402"), [b"k/%d" % i for i in range(2000)]
+        kv, keys = self.connect("heavy", self.nodes[1].controller_address), [b"k/%d" % i for i in range(2000)]
         kv("Put", key=keys[0])
-        replicas = [pid for group, pid in self.nodes[1].replicas().items() if group != 0]
+        replicas = self.nodes[1].data_replica_pids()
         for pid in replicas:
             os.kill(pid, signal.SIGSTOP)
         calls = [kv.start("Get", key=keys[0]), kv.start("Put", key=keys[0]), kv.start("SnapshotRead", keys=keys[:10]),
@@ -121,7 +121,7 @@ class Budget(NodesTest):
         wait_for(lambda: self.calls_in_progress() > len(calls), "the calls wait")
         for call in calls:
             call.cancel()
-        wait_for(lambda: self.calls_in_progress() == 1, "they stop before their deadlines", 30)
+        wait_for(lambda: self.calls_in_progress() == 1, "they stop before their deadlines", seconds=30)
         for pid in replicas:
             os.kill(pid, signal.SIGCONT)
         patient.result()
@@ -131,7 +131,7 @@ class Budget(NodesTest):
         kv = self.connect("heavy")
         self.nodes.ctl("backup", "schedule", f"{self.nodes.work}/backups", "--every=2s", "--rate=none", DAILY[1])
         await_point(self.nodes)
-        runner = runner_of(self.nodes[1])
+        runner = self.nodes[1].backup_runner_pid()
         for number in range(9):
             for tag in range(3):
                 kv("Put", key=b"k/{%d}%d" % (tag, number), value=bytes(8 * MIB))
@@ -141,7 +141,7 @@ class Budget(NodesTest):
 
     def test_ControllerFlood(self):
         self.start()
-        controller = f"{self.nodes[1].host}:7402"
+        controller = self.nodes[1].controller_address
         wait_for(lambda: self.nodes[1].logged("memory.budget", f"bytes={96 * MIB} "), "the controller logs its budget")
         heavy = self.connect("heavy", controller).channel
         watches = [heavy.unary_stream("/shardkv.v1.Controller/Watch")(b"") for _ in range(200)]

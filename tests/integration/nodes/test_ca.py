@@ -67,19 +67,19 @@ class Ca(NodesTest):
                 finish.result()
 
                 # Only the node's own key catches up, and not any other that the old CA has signed.
-                own = (off.data / "tls").rename(cluster.work / "own")
-                shutil.copytree(own, off.data / "tls")
+                own = off.tls_dir.rename(cluster.work / "own")
+                shutil.copytree(own, off.tls_dir)
                 for suffix in ("pem", "key"):
-                    shutil.copy(old / f"shop.{suffix}", off.data / "tls" / f"node.{suffix}")
+                    shutil.copy(old / f"shop.{suffix}", off.tls_dir / f"node.{suffix}")
                 off.start(f"--join={cluster.join}")
                 wait_for(lambda: off.logged("node.rotation_missed", "unknown"), "another key is refused")
                 off.kill()
-                shutil.copytree(own, off.data / "tls", dirs_exist_ok=True)
+                shutil.copytree(own, off.tls_dir, dirs_exist_ok=True)
                 off.start()
                 self.assert_placed(cluster, copies=3, up=3)
             ca = (cluster.profile / "ca.pem").read_text()
             self.assertNotIn((old / "ca.pem").read_text(), ca)
-            self.assertEqual({(cluster[number].data / "tls" / "ca.pem").read_text() for number in (1, 2, 3)}, {ca})
+            self.assertEqual({(cluster[number].tls_dir / "ca.pem").read_text() for number in (1, 2, 3)}, {ca})
             self.assertEqual(cluster.run(shop[0], *tls_flags(old, "shop")[1:], "get", "a", "--timeout=1s").returncode, 6)
             self.assertEqual(cluster.ctl(*issue(cluster, "shop", directory="old"), "get", "a"), "b")
             cluster[4].start()
@@ -108,7 +108,7 @@ class Ca(NodesTest):
             self.assertEqual(new.ctl(*shop, "get", "a"), "b")
             self.assertEqual((new.profile / "ca.pem").read_text(), (old.profile / "ca.pem").read_text())
             self.assertEqual([item["user"] for item in certificates(new)["issued"]], ["shop", "root", "root"])
-            self.assert_fails(new.run(*tls_flags(old[1].data / "tls", "node"), "query"), 1, "revoked")
+            self.assert_fails(new.run(*tls_flags(old[1].tls_dir, "node"), "query"), 1, "revoked")
             self.assertFalse(new[1].logged("PRIVATE KEY") or old[1].logged("PRIVATE KEY"))
 
     def test_RestoreCaDuringRotation(self):
@@ -174,7 +174,7 @@ class Ca(NodesTest):
             cluster[1].start()
             cluster[2].start()
             cluster.settle(2)
-            node = tls_flags(cluster[2].data / "tls", "node")
+            node = tls_flags(cluster[2].tls_dir, "node")
             cluster.ctl(*node, "query")
             for change in (("add", host, "--role=node"), ("grant-role", "worker", "node"), ("delete", "worker")):
                 cluster.ctl("user", *change)

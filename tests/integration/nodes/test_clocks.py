@@ -19,7 +19,7 @@ def in_1970():
 
 
 def is_valid(machine, offset_s=0):
-    tls = machine.data / "tls"
+    tls = machine.tls_dir
     return subprocess.run(["openssl", "verify", "-attime", str(int(time.time()) + offset_s), "-CAfile", tls / "ca.pem",
                            tls / "node.pem"], capture_output=True, timeout=30, check=False).returncode == 0
 
@@ -123,9 +123,9 @@ class Clocks(NodesTest):
             cluster.ctl("cert", "issue", "ann", f"--dir={cluster.work}")
             controllers = cluster.holders(0)
             removed, revoked, plain = (cluster[number] for number in range(1, 7) if cluster[number] not in controllers)
-            shutil.copytree(plain.data / "tls", cluster.work, dirs_exist_ok=True)
+            shutil.copytree(plain.tls_dir, cluster.work, dirs_exist_ok=True)
             cluster.ctl("node", "remove", removed.host)
-            cluster.ctl("cert", "revoke", str(revoked.data / "tls" / "node.pem"))
+            cluster.ctl("cert", "revoke", str(revoked.tls_dir / "node.pem"))
             for machine in cluster.machines.values():
                 machine.kill()
             set_clocks(cluster.machines.values(), 2 * YEAR)
@@ -166,7 +166,7 @@ class Clocks(NodesTest):
             set_clocks(machines, 0)
             restart(machines)
             wait_for(lambda: all(map(is_valid, machines)), "the CA and the certificates are valid today")
-            shutil.copy(machines[0].data / "tls" / "ca.pem", cluster.profile)
+            shutil.copy(machines[0].tls_dir / "ca.pem", cluster.profile)
             self.assertEqual(cluster.ctl("get", "a"), "b")
 
 

@@ -13,7 +13,7 @@ from test_security import tls_flags
 
 
 def copy_files(machine, name):
-    return tls_flags(shutil.copytree(machine.data / "tls", machine.cluster.work / name), "node")
+    return tls_flags(shutil.copytree(machine.tls_dir, machine.cluster.work / name), "node")
 
 
 def join(machine):
@@ -38,7 +38,7 @@ class Credentials(NodesTest):
             rekeyed = copy_files(cluster[2], "rekeyed")
             cluster.ctl(*rekeyed, "query")
             cluster[2].kill()
-            shutil.rmtree(cluster[2].data / "tls")
+            shutil.rmtree(cluster[2].tls_dir)
             join(cluster[2])
             assert_revoked(rekeyed)
 
@@ -58,7 +58,7 @@ class Credentials(NodesTest):
             join(cluster[2])
             cluster.ctl("node", "resume")
             assert_revoked(replaced)
-            cluster.ctl(*tls_flags(cluster[2].data / "tls", "node"), "query")
+            cluster.ctl(*tls_flags(cluster[2].tls_dir, "node"), "query")
 
     def test_OnlyMembersOutliveExpiry(self):
         with self.cluster() as cluster:
@@ -87,14 +87,14 @@ class Credentials(NodesTest):
             snapshot = shutil.copytree(cluster[1].data, cluster.work / "snapshot")
             restart([cluster[1]])
             cluster[3].kill()
-            shutil.rmtree(cluster[3].data / "tls")
+            shutil.rmtree(cluster[3].tls_dir)
             cluster[3].log.unlink()
             cluster[3].start()
             wait_for(lambda: cluster[3].logged("node.ready"), "the node has enrolled with a new key")
             cluster.settle(3)
             for number in (1, 2, 3):
                 cluster[number].kill()
-            shutil.copy(snapshot / "node.json", cluster[1].data)
+            shutil.copy(snapshot / cluster[1].state_file.name, cluster[1].data)
             restart([cluster[1], cluster[3]])
             self.assert_rows(cluster)
 
@@ -104,12 +104,12 @@ class Credentials(NodesTest):
             cluster.ctl("node", "pause")
             cluster[2].start()
             wait_for(lambda: cluster[2].logged("node.ready"), "the node is a member")
-            former, controller = copy_files(cluster[2], "former"), cluster[1].stored()[0]
+            former, controller = copy_files(cluster[2], "former"), cluster[1].replica_dir(0)
             cluster[2].kill()
             cluster[1].kill()
             snapshot = shutil.copytree(cluster[1].data, cluster.work / "snapshot")
             restart([cluster[1]])
-            shutil.rmtree(cluster[2].data / "tls")
+            shutil.rmtree(cluster[2].tls_dir)
             cluster[2].start()
             wait_for(lambda: "revoked" in query(cluster, former).stderr, "the node has a new key")
             cluster[2].kill()
@@ -128,7 +128,7 @@ class Credentials(NodesTest):
             set_clocks([cluster[1]], 0)
             create_alone(cluster)
             cluster.ctl("node", "pause")
-            controller = cluster[1].stored()[0]
+            controller = cluster[1].replica_dir(0)
             cluster[1].kill()
             snapshot = shutil.copytree(cluster[1].data, cluster.work / "snapshot")
             set_clocks([cluster[1], cluster[2]], 3600)
@@ -156,7 +156,7 @@ class Credentials(NodesTest):
                 machine.start()
                 wait_for(lambda machine=machine: machine.logged("node.ready"), "the node is a member")
                 machine.kill()
-                shutil.rmtree(machine.data / "tls")
+                shutil.rmtree(machine.tls_dir)
             first.kill()
             snapshot = shutil.copytree(first.data, cluster.work / "snapshot")
             for machine in (first, *others):

@@ -9,7 +9,6 @@ import signal
 import socket
 import subprocess
 import urllib.request
-from pathlib import Path
 
 from fixture import NodesTest, main
 
@@ -31,11 +30,9 @@ def texts(cluster: Nodes, kind: str) -> str:
 
 
 def kill_gateway(machine: Machine, program: str, number: signal.Signals) -> None:
-    assert machine.process is not None
-    for child in Path(f"/proc/{machine.process.pid}/task/{machine.process.pid}/children").read_text().split():
-        with contextlib.suppress(OSError):
-            if Path(f"/proc/{child}/comm").read_text().strip() == program:
-                os.kill(int(child), number)
+    with contextlib.suppress(ProcessLookupError):
+        if pid := machine.gateway_pid(program):
+            os.kill(pid, number)
 
 
 def send_hangup(machine: Machine) -> None:
@@ -134,7 +131,7 @@ class Faults(NodesTest):
             cluster.join = cluster[1].host
             node = cluster[1].start()
             cluster.ctl("init", f"--join={cluster.join}", f"--token={cluster.token}", "--shards=4")
-            obstacle = node.data / "tls" / "node.pem.tmp"
+            obstacle = node.tls_dir / "node.pem.tmp"
             obstacle.mkdir()
             cluster.ctl("node", "set", "--certificate-ttl=30d")
             self.await_fault(cluster, "certificate", node.address, "cannot renew")

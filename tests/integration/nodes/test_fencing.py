@@ -17,14 +17,6 @@ from test_security import make_certificates, tls_flags
 UNFENCED = "was lost in a recovery"
 
 
-def state(machine: Machine) -> dict:
-    return json.loads((machine.data / "node.json").read_text())["node"]
-
-
-def set_aside(machine: Machine) -> set[int]:
-    return {int(path.name.split("-")[0]) for path in machine.data.glob("superseded/*")}
-
-
 def kill(*machines: Machine) -> None:
     for machine in machines:
         machine.kill()
@@ -39,8 +31,8 @@ def signed(body: dict, files: Path) -> dict:
 
 def accepts(machine: Machine, record: object) -> bool:
     """Like JsonRequest and JsonResponse, Envelope has bytes in field 2."""
-    request = json.dumps({"cluster_uid": state(machine)["cluster_uid"], "records": {"key": record}})
-    with grpc.insecure_channel(f"{machine.host}:7401", options=[("grpc.enable_http_proxy", 0)]) as channel:
+    request = json.dumps({"cluster_uid": machine.state()["cluster_uid"], "records": {"key": record}})
+    with grpc.insecure_channel(machine.enrollment_address, options=[("grpc.enable_http_proxy", 0)]) as channel:
         call = channel.unary_unary("/shardkv.v1.Node/Superseded", Envelope.SerializeToString, Envelope.FromString)
         return not json.loads(call(Envelope(value=request.encode()), timeout=30).value)["refused"]
 
@@ -58,7 +50,7 @@ class Fencing(NodesTest):
             machine.log.unlink(missing_ok=True)
             machine.start()
         for machine in machines:
-            wait_for(lambda machine=machine: set_aside(machine) >= {0, 1}, "its replicas are set aside")
+            wait_for(lambda machine=machine: set(machine.superseded_groups()) >= {0, 1}, "its replicas are set aside")
             self.assertNotIn("node.replica_started", machine.log.read_text().split("node.replica_superseded")[0])
 
     def assert_named(self, cluster: Nodes, machine: Machine) -> None:
@@ -80,15 +72,15 @@ class Fencing(NodesTest):
             cluster.join = survivor.host
             cluster.create(1, "--shards=4", "--replicas=1")
             for number in range(1, 9):
-                body = {"cluster_uid": state(survivor)["cluster_uid"], "tls": "built-in-ca", "node": survivor.address,
+                body = {"cluster_uid": survivor.state()["cluster_uid"], "tls": "built-in-ca", "node": survivor.address,
                         "from": number, "to": 100 + number, "lost": [lost.address]}
-                wait_for(lambda body=body: accepts(survivor, signed(body, survivor.data / "tls/node")), "it has the record")
+                wait_for(lambda body=body: accepts(survivor, signed(body, survivor.tls_dir / "node")), "it has the record")
             method = grpc.unary_unary_rpc_method_handler(superseded, Envelope.FromString, Envelope.SerializeToString)
             server = grpc.server(ThreadPoolExecutor(1), [grpc.method_handlers_generic_handler("shardkv.v1.Node", {"Superseded": method})])
-            server.add_insecure_port(f"{lost.host}:7401")
+            server.add_insecure_port(lost.enrollment_address)
             server.start()
             self.addCleanup(server.stop, None)
-            wait_for(lambda: len(received) == 8, "all records arrive", 30)
+            wait_for(lambda: len(received) == 8, "all records arrive", seconds=30)
 
     def test_SurvivorAndCaReplaced(self):
         with self.cluster() as cluster:
@@ -116,7 +108,7 @@ class Fencing(NodesTest):
             lost, survivor = [cluster[1], cluster[2]], cluster[3]
             survivor.kill()
             wait_for(lambda: cluster.node(survivor)["state"] == "dead", "it is declared dead")
-            wait_for(lambda: all(state(machine)["neighbors"][1:] == [survivor.address] for machine in lost), "it is the last neighbor")
+            wait_for(lambda: all(machine.state()["neighbors"][1:] == [survivor.address] for machine in lost), "it is the last neighbor")
             kill(*lost)
             self.recover(survivor.start(), lost)
             for old, new in zip(lost, (cluster[4], cluster[5])):
@@ -129,12 +121,12 @@ class Fencing(NodesTest):
             cluster.create(7, "--shards=1")
             machines = {cluster[number] for number in range(1, 8)}
             absent = cluster.holders(1)[-1]
-            [distant] = machines - {absent, *map(cluster.at, state(absent)["neighbors"])}
+            [distant] = machines - {absent, *map(cluster.at, absent.state()["neighbors"])}
             kill(*machines - {distant})
-            body = {"cluster_uid": state(absent)["cluster_uid"], "node": distant.address, "from": 1, "to": 2}
-            self.assertTrue(accepts(distant, signed(body, distant.data / "tls" / "node")))
+            body = {"cluster_uid": absent.state()["cluster_uid"], "node": distant.address, "from": 1, "to": 2}
+            self.assertTrue(accepts(distant, signed(body, distant.tls_dir / "node")))
             absent.start(f"--join={absent.host}")
-            wait_for((absent.data / "recoveries.json").exists, "it has asked all nodes")
+            wait_for(absent.recoveries_file.exists, "it has asked all nodes")
 
     def test_FencingWithOwnCa(self):
         with self.cluster() as cluster:
@@ -155,11 +147,11 @@ class Fencing(NodesTest):
             target, member, revoked, removed = (cluster[number] for number in range(1, 5))
 
             def record(machine: Machine, files: Path | None = None, **fields: int) -> dict:
-                body = {"cluster_uid": state(target)["cluster_uid"], "node": machine.address, "from": 1, "to": 2}
-                return signed(body | fields, files or machine.data / "tls" / "node")
+                body = {"cluster_uid": target.state()["cluster_uid"], "node": machine.address, "from": 1, "to": 2}
+                return signed(body | fields, files or machine.tls_dir / "node")
 
             cluster.ctl("node", "remove", removed.address)
-            wait_for(lambda: removed.address not in state(target)["nodes"], "the node has left")
+            wait_for(lambda: removed.address not in target.state()["nodes"], "the node has left")
             cluster.ctl("user", "add", "worker", "--role=node")
             cluster.ctl("cert", "issue", "worker", f"--host={cluster[5].host}", f"--dir={cluster.work}/worker")
             worker = cluster.work / "worker" / "worker"
@@ -167,7 +159,7 @@ class Fencing(NodesTest):
                 "removed": record(removed),
                 "worker": record(cluster[5], worker),
                 "worker as a node": record(member, worker),
-                "another node's key": record(member, revoked.data / "tls" / "node"),
+                "another node's key": record(member, revoked.tls_dir / "node"),
                 "another CA": record(member, make_certificates(cluster, [], 2) / "n2"),
                 "another cluster": record(member, cluster_uid=7),
                 "unsigned": {"body": record(member)["body"]},
@@ -175,11 +167,11 @@ class Fencing(NodesTest):
                 "malformed": [None],
             }.items():
                 self.assertFalse(accepts(target, refused), name)
-            self.assertFalse((target.data / "recoveries.json").exists())
+            self.assertFalse(target.recoveries_file.exists())
             self.assertTrue(accepts(target, record(revoked)))
-            wait_for((member.data / "recoveries.json").exists, "heartbeats relay the record")
+            wait_for(member.recoveries_file.exists, "heartbeats relay the record")
             revoked.kill()
-            cluster.ctl("cert", "revoke", f"{revoked.data}/tls/node.pem")
+            cluster.ctl("cert", "revoke", f"{revoked.tls_dir}/node.pem")
             ids = iter(range(10, 1000))
             wait_for(lambda: not accepts(target, record(revoked, to=next(ids))), "the revocation arrives")
 
@@ -198,7 +190,7 @@ class Fencing(NodesTest):
             for own, other in (sides, sides[::-1]):
                 use_only(cluster, *own)
                 self.assert_named(cluster, other[0])
-                self.assertFalse(any(set_aside(machine) - {0} for machine in own))
+                self.assertFalse(any(set(machine.superseded_groups()) - {0} for machine in own))
             kill(*sides[0])
             cluster.settle(2)
             cluster.ctl("put", "after", "recovery")
@@ -214,7 +206,7 @@ class Fencing(NodesTest):
                                   env=cluster.environment) as process:
                 read_until(process, "recovered group 1")
                 process.kill()
-            other = wait_for(lambda: next((cluster[n] for n in (1, 2) if 1 in set_aside(cluster[n])), None), "a copy is set aside")
+            other = wait_for(lambda: next((cluster[n] for n in (1, 2) if 1 in set(cluster[n].superseded_groups())), None), "a copy is set aside")
             [chosen] = {cluster[1], cluster[2]} - {other}
             chosen.kill()
             self.assert_fails(run(other, "--confirm=recover"), 1, "group 1", "--use-superseded")
@@ -240,7 +232,7 @@ class Fencing(NodesTest):
             Path(f"{other.data}.image").rename(other.data)
             self.recover(other.start(), [*lost, chosen])
             self.assert_fenced_at_start([chosen])
-            self.assertNotIn(1, set_aside(other))
+            self.assertNotIn(1, set(other.superseded_groups()))
 
     def test_OnlyFencedMachinesRemain(self):
         with self.cluster() as cluster:
@@ -263,7 +255,7 @@ class Fencing(NodesTest):
             self.put_rows(cluster)
             first, image = cluster[1], cluster.work / "image"
             first.kill()
-            replica = first.stored()[1]
+            replica = first.replica_dir(1)
             shutil.copytree(replica, image)
             lose_replicas([first, cluster[2]], 1)
             self.assertIn("recovered group 1", self.recover(first, []))
@@ -320,7 +312,7 @@ class Fencing(NodesTest):
             cluster.ctl("init", "--shards=4", *flags)
             self.assertIn("recovered group 1", self.recover(cluster[3], lost))
             cluster.ctl("put", "other", "cluster")
-            self.assertFalse(set_aside(lost[0]))
+            self.assertFalse(set(lost[0].superseded_groups()))
 
 
 if __name__ == "__main__":

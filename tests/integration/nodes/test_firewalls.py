@@ -5,6 +5,7 @@ import subprocess
 import sys
 
 from fixture import NodesTest, main
+from node_layout import REPLICA_PORTS
 
 # isort: split
 from nodes import wait_for
@@ -41,7 +42,7 @@ class Firewalls(NodesTest):
         cluster.join = "192.0.2.1,192.0.2.2,192.0.2.3"
         for number in (1, 2, 3):
             machine = cluster[number]
-            machine.host, machine.address = f"192.0.2.{number}", f"192.0.2.{number}:7400"
+            machine.host = f"192.0.2.{number}"
             enter = inside(machine)
             run(f"ip netns add {machine.host}", f"ip link add up master hub type veth peer name eth0 netns {machine.host}",
                 f"{enter} ip link set lo up", f"{enter} ip link set eth0 up", f"{enter} ip address add {machine.host}/24 dev eth0")
@@ -53,20 +54,20 @@ class Firewalls(NodesTest):
     def test_BlockedReplicaPortsOfControllerLeader(self):
         with self.cluster() as cluster:
             victim, _ = self.create(cluster)
-            drop(victim, "tcp dport 7402-7449")
+            drop(victim, f"tcp dport {REPLICA_PORTS}")
             wait_for(lambda: cluster.run("count", "row").returncode == 0, "all shards are served")
             wait_for(lambda: "firewall" in cluster.run("status").stdout.split("\n")[0], "status names the cause")
 
     def test_RejectedReplicaPorts(self):
         with self.cluster() as cluster:
             victim, _ = self.create(cluster)
-            drop(victim, "tcp dport 7402-7449", "reject")
+            drop(victim, f"tcp dport {REPLICA_PORTS}", "reject")
             wait_for(lambda: cluster.run("count", "row").returncode == 0, "all shards are served")
 
     def test_BlockedNewConnectionsToReplicas(self):
         with self.cluster() as cluster:
             _, victim = self.create(cluster)
-            drop(victim, "iifname eth0 tcp dport 7402-7449 tcp flags syn")
+            drop(victim, f"iifname eth0 tcp dport {REPLICA_PORTS} tcp flags syn")
             wait_for(lambda: cluster.node(victim)["fitness"] == "unfit", "the node is unfit")
             wait_for(lambda: cluster.run("count", "row").returncode == 0, "all shards are served")
             run(f"{inside(victim)} nft flush ruleset")

@@ -12,10 +12,11 @@ from fixture import NodesTest, main
 
 # isort: split
 from key_value_api import OPTIONS
+from node_layout import CONTROLLER_PORT, ENROLLMENT_PORT, FIRST_REPLICA_PORT, NODE_PORT
 from nodes import wait_for
 from test_ca import add_shop
 
-NODE, ENROLLMENT, CONTROLLER, REPLICA, METRICS, WEB, REDIS = 7400, 7401, 7402, 7403, 7500, 7580, 7590
+METRICS, WEB, REDIS = 7500, 7580, 7590
 FLOOD, MAX_CLIENTS = 1100, 300
 
 
@@ -68,13 +69,13 @@ class Floods(NodesTest):
         elif port in (WEB, METRICS):
             request = f"GET /{'metrics' if port == METRICS else ''} HTTP/1.0\r\nAuthorization: Bearer {self.root}\r\n"
             self.assertIn(" 200 ", ask(self.secure(self.connect(port)), request))
-        elif port == ENROLLMENT:
+        elif port == ENROLLMENT_PORT:
             self.nodes.ctl("init", f"--join={self.host}", f"--token={self.nodes.token}")
         else:
             self.assertEqual(self.nodes.ctl("get", "a"), "b")
 
     def check_idle_connections(self):
-        for port in (NODE, ENROLLMENT, CONTROLLER, REPLICA, METRICS, WEB, REDIS):
+        for port in (NODE_PORT, ENROLLMENT_PORT, CONTROLLER_PORT, FIRST_REPLICA_PORT, METRICS, WEB, REDIS):
             with self.subTest(port), self.open:
                 idle = [self.connect(port) for _ in range(FLOOD)]
                 self.assert_serves(port)
@@ -96,11 +97,11 @@ class Floods(NodesTest):
         self.assert_serves(REDIS)
 
     def check_enrollment_requests(self):
-        channel = self.open.enter_context(grpc.insecure_channel(f"{self.host}:{ENROLLMENT}", OPTIONS))
+        channel = self.open.enter_context(grpc.insecure_channel(f"{self.host}:{ENROLLMENT_PORT}", OPTIONS))
         with self.assertRaisesRegex(grpc.RpcError, "too many requests"):
             for _ in range(2000):
                 channel.unary_unary("/shardkv.v1.Controller/Enroll")(b"", timeout=60)
-        self.assert_serves(ENROLLMENT)
+        self.assert_serves(ENROLLMENT_PORT)
         with self.assertRaisesRegex(grpc.RpcError, "UNAVAILABLE"):
             channel.unary_unary("/shardkv.v1.Node/Superseded")(bytes(1 << 20), timeout=60)
 
@@ -124,8 +125,8 @@ class Floods(NodesTest):
         resource.prlimit(self.nodes[1].process.pid, resource.RLIMIT_NOFILE, (files, files))
         with self.assertRaises(grpc.RpcError):
             for _ in range(files):
-                self.channel(NODE, self.nodes.work / "shop", "shop").unary_unary("/shardkv.v1.Admin/Status")(b"", timeout=60)
-        self.channel(NODE, self.nodes.profile, "root").unary_unary("/shardkv.v1.Admin/Status")(b"", timeout=60)
+                self.channel(NODE_PORT, self.nodes.work / "shop", "shop").unary_unary("/shardkv.v1.Admin/Status")(b"", timeout=60)
+        self.channel(NODE_PORT, self.nodes.profile, "root").unary_unary("/shardkv.v1.Admin/Status")(b"", timeout=60)
 
     def test_UnauthenticatedLimit(self):
         for check in (self.check_idle_connections, self.check_wrong_tokens, self.check_redis_slots, self.check_enrollment_requests,

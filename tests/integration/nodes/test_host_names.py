@@ -9,6 +9,7 @@ import tempfile
 from pathlib import Path
 
 from fixture import NodesTest, main
+from node_layout import CONTROLLER_PORT
 
 # isort: split
 from nodes import wait_for
@@ -46,7 +47,7 @@ class HostNames(NodesTest):
                              "the certificate must match the name")
 
             # Lookups that never end block neither the other connections nor closing the client.
-            self.assert_rows(cluster, "unlisted:7400,a:7400,a:7402")
+            self.assert_rows(cluster, f"unlisted:7400,a:7400,a:{CONTROLLER_PORT}")
             self.assertNotEqual(cluster.run("--controllers=unlisted:7400", "--timeout=1s", "query").returncode, 0)
             self.assertIn(b"unlisted", self.name_server.recv(512))
 
@@ -76,7 +77,7 @@ class HostNames(NodesTest):
             cluster.create(1, "--replicas=1", "--shards=4")
             cluster.ctl("node", "pause")
             added = cluster[4]
-            added.host, added.address = "192.0.2.4", "192.0.2.4:7400"
+            added.host = "192.0.2.4"
             added.start()
             wait_for(lambda: added.logged("node.ready"), "the machine has joined")
             for name in ("d", "D:7400", "self"):

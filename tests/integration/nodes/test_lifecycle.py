@@ -16,7 +16,8 @@ from fixture import NodesTest, main
 
 # isort: split
 from key_value_api import OPTIONS
-from nodes import TIMEOUT, is_alive, wait_for
+from nodes import TIMEOUT, wait_for
+from processes import is_alive
 
 
 class Lifecycle(NodesTest):
@@ -42,7 +43,7 @@ class Lifecycle(NodesTest):
             def has_expired():
                 cluster.environment["SHARDKV_PROFILE"] = tempfile.mkdtemp(dir=cluster.work)
                 return "does not grant" in cluster.run(*init, "--token-ttl=1h").stderr
-            wait_for(has_expired, "the token expires, and cannot be extended", 30)
+            wait_for(has_expired, "the token expires, and cannot be extended", seconds=30)
 
     def test_GrowsAndShrinks(self):
         with self.cluster() as cluster:
@@ -196,9 +197,9 @@ class Lifecycle(NodesTest):
             self.assertNotIn(cluster.token, open(f"/proc/{machine.process.pid}/cmdline").read())  # noqa: SIM115
             self.assert_fails(machine.refuses(*machine.flags), 4, "in use")
             machine.stop()
-            self.assert_fails(machine.refuses(f"--data={machine.stored()[0]}"), 5, "run by hand")
+            self.assert_fails(machine.refuses(f"--data={machine.replica_dir(0)}"), 5, "run by hand")
             stored = machine.stored()
-            state = machine.data / "node.json"
+            state = machine.state_file
             state.write_text(state.read_text().replace('"port":2', '"port":9'))
             self.assert_fails(machine.refuses(*machine.flags), 6, "node.json", "corrupt")
             state.unlink()
@@ -217,11 +218,11 @@ class Lifecycle(NodesTest):
             cluster.settle(1)
             with grpc.insecure_channel(machine.address, OPTIONS) as channel:
                 probe = channel.unary_unary("/shardkv.v1.Node/Probe")(b"", timeout=60)
-            body = json.dumps({"id": json.loads((machine.data / "node.json").read_text())["node"]["id"],
+            body = json.dumps({"id": machine.state()["id"],
                                "run": int(re.search(rb'"run":(\d+)', probe)[1]),
                                "address": machine.address, "nonce": 1}).encode()
             request = bytes([2 << 3 | 2, len(body)]) + body  # JsonRequest.json
-            with grpc.insecure_channel(f"{machine.host}:7402", OPTIONS) as channel:
+            with grpc.insecure_channel(machine.controller_address, OPTIONS) as channel:
                 heartbeat = channel.unary_unary("/shardkv.v1.Controller/Heartbeat")
                 wait_for(lambda: b"another process" in heartbeat(request, timeout=60)
                          and f"claims to be node {machine.address}" in cluster.run("status").stdout
@@ -268,9 +269,8 @@ class Lifecycle(NodesTest):
             (cluster.work / "server.conf").write_text("election-timeout = 200ms\r\ncompaction-threads = 7\n")
             cluster[1].start(f"--server-config={cluster.work}/server.conf")
             cluster.ctl("put", "a", "b", f"--controllers={cluster[1].address}")
-            self.assertEqual({path.name[0]: "heartbeat" in path.read_text() for path in cluster[1].data.glob("replicas/*.conf")},
-                             {"0": True, "1": False})
-            self.assertIn("max_subcompactions=7", max(cluster[1].data.glob("replicas/1-*/state/OPTIONS-*[0-9]")).read_text())
+            self.assertEqual({group: "heartbeat" in text for group, text in cluster[1].replica_settings().items()}, {0: True, 1: False})
+            self.assertIn("max_subcompactions=7", max(cluster[1].replica_dir(1).glob("state/OPTIONS-*[0-9]")).read_text())
 
 
 if __name__ == "__main__":

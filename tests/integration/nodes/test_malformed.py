@@ -42,8 +42,9 @@ class Caller:
     def __init__(self, test, machine, directory, name):
         credentials = grpc.ssl_channel_credentials(*((directory / file).read_bytes()
                                                      for file in ("ca.pem", f"{name}.key", f"{name}.pem")))
-        self.channels = {service: test.enterContext(grpc.secure_channel(f"{machine.host}:{port}", credentials, OPTIONS))
-                         for service, port in (("Node", 7400), ("Controller", 7402), ("Admin", 7403))}
+        self.channels = {service: test.enterContext(grpc.secure_channel(address, credentials, OPTIONS))
+                         for service, address in (("Node", machine.address), ("Controller", machine.controller_address),
+                                                  ("Admin", machine.first_replica_address))}
 
     def __call__(self, method, body):
         text = body if isinstance(body, bytes) else json.dumps(body).encode()
@@ -65,10 +66,10 @@ class Malformed(NodesTest):
         create_alone(self.nodes)
         self.nodes.ctl("node", "pause")  # the nodes that the requests describe do not exist
         self.machine = self.nodes[1]
-        tls = self.machine.data / "tls"
+        tls = self.machine.tls_dir
         self.node, self.admin = Caller(self, self.machine, tls, "node"), Caller(self, self.machine, self.nodes.profile, "root")
         self.public_key = subprocess.check_output(["openssl", "pkey", "-pubout", "-in", tls / "node.key"], text=True, timeout=60)
-        self.state = json.loads((self.machine.data / "node.json").read_text())["node"]
+        self.state = self.machine.state()
         self.other = {"id": 77, "run": 1, "address": f"{self.machine.host}:7600"}
 
     def send_variants(self, caller, method, fixed, varied, then=None):
@@ -134,7 +135,7 @@ class Malformed(NodesTest):
         wait_for(lambda: self.node("Controller/Heartbeat", move).code != BUSY, "the node is silent, so it may move")
         send(self.node, "Heartbeat", {}, **move, public_key=self.public_key)
         send(self.node, "RemoveLostNodes", {}, nodes=[self.other["address"]], paused=True)
-        send(self.node, "Enroll", {}, id=self.state["id"], outdated_certificate=(self.machine.data / "tls/node.pem").read_text())
+        send(self.node, "Enroll", {}, id=self.state["id"], outdated_certificate=(self.machine.tls_dir / "node.pem").read_text())
         send(self.admin, "IssueCertificate", {}, user="root", host=self.nodes[2].host, ttl_ms=60000, replaces="1",
              public_key=self.public_key)
         self.assert_survived()
@@ -157,7 +158,7 @@ class Malformed(NodesTest):
         """A node builds a controller only while it has no contact."""
         survivor = self.nodes[2].start()
         wait_for(lambda: survivor.logged("node.ready"), "the node is a member")
-        caller = Caller(self, survivor, self.machine.data / "tls", "node")
+        caller = Caller(self, survivor, self.machine.tls_dir, "node")
         fixed = {"cluster_uid": self.state["cluster_uid"], "step": "describe"}
         wait_for(lambda: caller("Node/Recover", fixed).code == 0, "it has the access rules")
         leader = self.admin.channels["Admin"].unary_unary("/shardkv.v1.Admin/Status")(b"", timeout=60)
@@ -208,7 +209,7 @@ class Malformed(NodesTest):
             self.assertEqual(self.node("Node/Probe", text).code, 0)
             self.assertNotEqual(self.node("Node/Superseded", text).code, 0)
         record = {"body": fixed | {"node": self.machine.address, "from": 1, "to": 2, "lost": [absent], "after": [3]},
-                  "certificate": (self.machine.data / "tls/node.pem").read_text(), "signature": "00"}
+                  "certificate": (self.machine.tls_dir / "node.pem").read_text(), "signature": "00"}
         self.send_variants(self.node, "Node/Superseded", fixed, {"records": {"2": record}, "record_keys": ["2"], "moved_to": absent})
         self.assertEqual(self.node("Node/Superseded", fixed).body["records"], {})
         self.send_variants(self.node, "Node/Recover", {}, fixed | {"step": "describe"})
@@ -218,7 +219,7 @@ class Malformed(NodesTest):
                              "force": {"group": 1, "id": 99, "instance": 1, "index": 1},
                              "confirm-rules": {"group": 1, "id": 99, "rules": rules},
                              "create-controller": {"id": 0, "instance": 1, "rules": rules, "leaders": ["0801"]},
-                             "follow": {"controller": f"{self.machine.host}:7402", "superseded": [5]}}.items():
+                             "follow": {"controller": self.machine.controller_address, "superseded": [5]}}.items():
             self.send_variants(self.node, "Node/Recover", fixed | {"step": step}, varied)
         self.assert_survived()
 

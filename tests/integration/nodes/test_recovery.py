@@ -53,8 +53,8 @@ def lose_replicas(machines: list[Machine], *groups: int) -> None:
     for machine in machines:
         machine.kill()
     for machine in machines:
-        for path in machine.stored():
-            if int(path.name.split("-")[0]) in groups:
+        for group in groups:
+            for path in machine.replica_dirs(group):
                 shutil.rmtree(path)
         machine.start()
 
@@ -109,7 +109,7 @@ class Recovery(NodesTest):
                 machine.log.unlink()
                 machine.start()
             for machine in lost:
-                wait_for(lambda machine=machine: len(list(machine.data.glob("superseded/*"))) == 3, "its replicas are set aside")
+                wait_for(lambda machine=machine: len(machine.superseded_groups()) == 3, "its replicas are set aside")
                 self.assertNotIn("node.replica_started", machine.log.read_text().split("node.replica_superseded")[0])
             self.assertEqual(cluster.ctl("get", "after"), "recovery")
             use_only(cluster, survivor)
@@ -134,9 +134,9 @@ class Recovery(NodesTest):
             cluster.create(3, "--shards=4")
             before = instances(cluster)
             # Only a node's certificate will do.
-            copy = cluster[4].data / "tls"
+            copy = cluster[4].tls_dir
             copy.mkdir(parents=True)
-            shutil.copy(survivor.data / "node.json", copy.parent)
+            shutil.copy(survivor.state_file, copy.parent)
             for name in ("ca.pem", "root.pem", "root.key"):
                 shutil.copy(cluster.profile / name, copy / name.replace("root", "node"))
             self.assert_fails(run(cluster[4]), 1, "node permission")
@@ -162,14 +162,14 @@ class Recovery(NodesTest):
         with self.cluster() as cluster:
             cluster.create(3, "--shards=4")
             before = [cluster[number].replicas() for number in (1, 2, 3)]
-            for replicas in before:
-                os.kill(replicas[1], signal.SIGSTOP)
+            for number in (1, 2, 3):
+                cluster[number].signal_replica(1, signal.SIGSTOP)
             with subprocess.Popen(command(cluster[1], "--dry-run"), stdout=subprocess.PIPE, text=True,
                                   env=cluster.environment) as process:
                 with contextlib.suppress(subprocess.TimeoutExpired):
                     process.wait(12)  # the first status request to each replica times out
-                for replicas in before:
-                    os.kill(replicas[1], signal.SIGCONT)
+                for number in (1, 2, 3):
+                    cluster[number].signal_replica(1, signal.SIGCONT)
                 self.assertIn("nothing to recover", process.communicate(timeout=300)[0])
             self.assertEqual([cluster[number].replicas() for number in (1, 2, 3)], before)
 
@@ -231,7 +231,7 @@ class Recovery(NodesTest):
             self.put_rows(cluster)
             first, image = cluster[1], cluster.work / "image"
             first.stop()
-            controller = first.stored()[0]
+            controller = first.replica_dir(0)
             shutil.copytree(controller, image)
             first.start()
             cluster[4].start()
@@ -295,7 +295,7 @@ class Recovery(NodesTest):
             self.assert_only_reads(cluster, reader)
             cluster.ctl("cert", "issue", "shop", f"--dir={cluster.work}/certs")
             cluster.ctl("cert", "rotate", "finish")
-            self.assertEqual((survivor.data / "tls" / "ca.pem").read_text().count("BEGIN"), 1)
+            self.assertEqual((survivor.tls_dir / "ca.pem").read_text().count("BEGIN"), 1)
             cluster.ctl("role", "grant-permission", "rows", "write", "row/")
             wait_for(lambda: cluster.run(*reader, "put", "row/new", "x").returncode == 0, "the groups follow the new controllers")
 
@@ -347,7 +347,7 @@ class Recovery(NodesTest):
             cluster.ctl("balance", "--auto=off")
             survivor, image = cluster[3], cluster.work / "image"
             survivor.stop()
-            source = survivor.stored()[1]
+            source = survivor.replica_dir(1)
             shutil.copytree(source, image)
             survivor.start()
             cluster.ctl("config", "save", str(cluster.work / "configs"))
@@ -402,14 +402,14 @@ class Recovery(NodesTest):
         with self.cluster() as cluster:
             cluster.create(3, "--shards=4")
             lost = [cluster[1], cluster[2]]
-            processes = [pid for machine in lost for pid in (machine.process.pid, *machine.replicas().values())]
+            processes = [pid for machine in lost for pid in machine.pids()]
             for pid in processes:
                 os.kill(pid, signal.SIGSTOP)
             self.recover(cluster[3], f"--lost={lost[0].host},{lost[1].host}")
             cluster.ctl("put", "after", "recovery")
             for pid in processes:
                 os.kill(pid, signal.SIGCONT)
-            wait_for(lambda: all(len(list(machine.data.glob("superseded/*"))) == 2 for machine in lost), "the replicas stop")
+            wait_for(lambda: all(len(machine.superseded_groups()) == 2 for machine in lost), "the replicas stop")
             self.assertEqual(cluster.ctl("get", "after"), "recovery")
             self.assert_placed(cluster, copies=1, up=1)
 

@@ -74,7 +74,7 @@ class Repair(NodesTest):
                 # One replica's directory: its group takes it back.
                 machine = cluster[2]
                 machine.kill()
-                shutil.rmtree(machine.stored()[1])
+                shutil.rmtree(machine.replica_dir(1))
                 machine.start()
                 wait_for(lambda: cluster.run("health").returncode == 0, "the emptied replica votes again")
                 # The whole disk of the node that bootstrapped: no waiting time, and no second cluster.
@@ -122,7 +122,7 @@ class Repair(NodesTest):
             survivor = cluster[3]
             for number in (1, 2):
                 cluster[number].kill()
-                shutil.rmtree(cluster[number].stored()[1])
+                shutil.rmtree(cluster[number].replica_dir(1))
                 cluster[number].start()
             wait_for(lambda: all(node["state"] == "up" for node in cluster.report()["nodes"]), "the nodes are back")
             kept = survivor.stored()
@@ -170,7 +170,7 @@ class Repair(NodesTest):
             for number in (1, 2):
                 cluster[number].start()
             cluster.ctl("node", "list", f"--controllers={cluster[1].address},{cluster[2].address}")
-            with (survivor.stored()[0] / "lock").open("a") as lock:
+            with (survivor.replica_dir(0) / "lock").open("a") as lock:
                 fcntl.lockf(lock, fcntl.LOCK_EX)
                 survivor.start()
                 wait_for(lambda: "before a recovery" in cluster.run("health", survivor.address).stderr, "the node refuses them")

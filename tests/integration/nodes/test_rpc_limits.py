@@ -11,10 +11,10 @@ from fixture import NodesTest, main
 
 # isort: split
 from key_value_api import OPTIONS
+from node_layout import CONTROLLER_PORT, NODE_PORT
 from nodes import wait_for
 from test_ca import add_shop
 
-NODE, CONTROLLER = 7400, 7402
 MIB = 1 << 20
 UPLOAD_WAIT_S = 10
 HEALTH = "/grpc.health.v1.Health/Check"
@@ -44,20 +44,20 @@ class RpcLimits(NodesTest):
         channels = []
         with self.assertRaises(grpc.RpcError):
             for _ in range(700):
-                channels.append(self.channel(CONTROLLER))
+                channels.append(self.channel(CONTROLLER_PORT))
                 channels[-1].unary_unary(HEALTH)(b"", timeout=60)
         self.assertGreater(len(channels), 500)
         channels[0].unary_unary(HEALTH)(b"", timeout=60)
         for _ in range(80):
-            self.channel(CONTROLLER, "root").unary_unary(HEALTH)(b"", timeout=60)
+            self.channel(CONTROLLER_PORT, "root").unary_unary(HEALTH)(b"", timeout=60)
         for channel in channels:
             channel.close()
-        self.channel(CONTROLLER).unary_unary(HEALTH)(b"", timeout=60)
+        self.channel(CONTROLLER_PORT).unary_unary(HEALTH)(b"", timeout=60)
 
     def test_UploadsWait(self):
         self.start()
         request = b"\x0a\x01k\x12\x80\x80\x80\x04" + bytes(8 * MIB)  # key and value
-        channels = [self.channel(NODE) for _ in range(24)]
+        channels = [self.channel(NODE_PORT) for _ in range(24)]
         for channel in channels:
             channel.unary_unary(HEALTH)(b"", timeout=60)
         began = time.monotonic()
@@ -82,7 +82,7 @@ class RpcLimits(NodesTest):
             with contextlib.suppress(OSError), socket.create_connection((host, port), 60, source) as connection:
                 return tls.wrap_socket(connection, server_hostname=host).close() is None
 
-        for number, port in enumerate((*ports.values(), NODE)):
+        for number, port in enumerate((*ports.values(), NODE_PORT)):
             source = (f"127.9.9.{number + 1}", 0)
             wait_for(functools.partial(shake_hands, port, source), "the port is open")
             began = time.monotonic()
@@ -104,12 +104,12 @@ class RpcLimits(NodesTest):
         def flood():
             for _ in range(files):
                 with contextlib.suppress(ConnectionError):
-                    connection = self.enterContext(socket.create_connection((self.host, CONTROLLER), timeout=60))
+                    connection = self.enterContext(socket.create_connection((self.host, CONTROLLER_PORT), timeout=60))
                     connection.sendall(PREFACE)
                     connection.recv(1)
 
         flood()
-        channel = self.enterContext(grpc.insecure_channel(f"{self.host}:{CONTROLLER}", OPTIONS))
+        channel = self.enterContext(grpc.insecure_channel(f"{self.host}:{CONTROLLER_PORT}", OPTIONS))
         with contextlib.suppress(grpc.RpcError):  # the request is invalid, but the method is for servers
             channel.unary_unary("/shardkv.v1.Controller/Heartbeat")(b"", timeout=60)
         watch = channel.unary_stream("/grpc.health.v1.Health/Watch")(b"", timeout=90)

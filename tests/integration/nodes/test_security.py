@@ -41,7 +41,7 @@ class Security(NodesTest):
                 wait_for(lambda: fourth.logged("node.not_enrolled", words), words)
                 self.assertEqual(fourth.stop(), 0)
                 fourth.log.unlink()
-                self.assertFalse((fourth.data / "tls" / "node.pem").exists())
+                self.assertFalse((fourth.tls_dir / "node.pem").exists())
             assert_refused(os.urandom(16).hex(), "not valid")
             brief = json.loads(cluster.ctl("node", "token", "--ttl=1s", "--json"))
             wait_for(lambda: time.time() * 1000 > brief["expires_at_ms"], "the token expires")
@@ -72,10 +72,10 @@ class Security(NodesTest):
             logs = "".join(log.read_text() for log in cluster.work.glob("*.log")) + cluster.ctl("node", "list", "--json")
             self.assertIn("revoke-tokens", logs)  # the audit log
             self.assertNotRegex(logs, f"{cluster.token}|{token}|PRIVATE KEY|token_key.{{0,8}}[0-9a-f]{{64}}")
-            for secret in (fourth.data / "tls" / "node.key", cluster[1].data / "node.json", cluster[1].data / "replicas",
+            for secret in (fourth.tls_dir / "node.key", cluster[1].state_file, cluster[1].replicas_dir,
                            cluster.profile / "root.key"):
                 self.assertEqual(secret.stat().st_mode & (stat.S_IRWXG | stat.S_IRWXO), 0, secret)
-            self.assertNotIn("PRIVATE KEY", (cluster[1].data / "node.json").read_text())
+            self.assertNotIn("PRIVATE KEY", cluster[1].state_file.read_text())
 
     def test_Users(self):
         with self.cluster() as cluster:
@@ -117,12 +117,12 @@ class Security(NodesTest):
             controllers = cluster.holders(0)
             plain = next(cluster[number] for number in (1, 2, 3, 4) if cluster[number] not in controllers)
             issue = ("cert", "issue", "root", f"--dir={certs}")
-            self.assert_fails(cluster.run(*tls_flags(plain.data / "tls", "node"), *issue), 1, "controller's machine")
-            self.assert_fails(cluster.run(*tls_flags(plain.data / "tls", "node"), "get", "orders/1"), 1, "permission")
-            cluster.ctl(*tls_flags(controllers[1].data / "tls", "node"), *issue)
+            self.assert_fails(cluster.run(*tls_flags(plain.tls_dir, "node"), *issue), 1, "controller's machine")
+            self.assert_fails(cluster.run(*tls_flags(plain.tls_dir, "node"), "get", "orders/1"), 1, "permission")
+            cluster.ctl(*tls_flags(controllers[1].tls_dir, "node"), *issue)
             cluster.ctl(*tls_flags(certs, "root"), "user", "list")
             cluster.ctl("node", "remove", plain.host)
-            wait_for(lambda: cluster.run(*tls_flags(plain.data / "tls", "node"), "query").returncode == 1,
+            wait_for(lambda: cluster.run(*tls_flags(plain.tls_dir, "node"), "query").returncode == 1,
                      "a removed node's certificate is refused")
 
             # That is not the caller's fault, and another node would serve the call.
@@ -136,7 +136,7 @@ class Security(NodesTest):
     def test_Renewal(self):
         with self.cluster() as cluster:
             cluster.create(3)
-            files = [cluster[number].data / "tls" / "node.pem" for number in (1, 2, 3)]
+            files = [cluster[number].tls_dir / "node.pem" for number in (1, 2, 3)]
 
             def has_expired(pem):
                 return subprocess.run(["openssl", "x509", "-checkend", "0"], input=pem, capture_output=True, text=True,
@@ -228,7 +228,7 @@ class Security(NodesTest):
                     cluster[number].start(f"--join={cluster.join}", f"--tls-ca={used}/ca.pem", *files_of(number)[1:])
                     wait_for(lambda number=number: cluster.run("health", cluster[number].address).returncode == 0, "it is back")
             cluster.ctl("put", "a", "b")
-            restart_all(lambda number: tls_flags(cluster[number].data / "tls", "node"))
+            restart_all(lambda number: tls_flags(cluster[number].tls_dir, "node"))
             restart_all(lambda number: tls_flags(certs, f"n{number}"))
             cluster.ctl_flags = [f"--controllers={cluster.addresses}", *tls_flags(certs, "root")]
             (used / "ca.pem").write_text(new_ca)

@@ -29,7 +29,7 @@ class StaleSurvivor(NodesTest):
             cluster.ctl("balance", "--auto=off")
             survivor, image = cluster[3], cluster.work / "image"
             survivor.stop()
-            source = survivor.stored()[1]
+            source = survivor.replica_dir(1)
             shutil.copytree(source, image)
             survivor.start()
             shard = owners(cluster).index(1)
@@ -42,7 +42,7 @@ class StaleSurvivor(NodesTest):
             for machine in machines:
                 machine.kill()
             for machine in machines:
-                shutil.rmtree(machine.stored()[1])
+                shutil.rmtree(machine.replica_dir(1))
             image.rename(source)
             survivor.log.unlink()
             use_only(cluster, cluster[2].start(), survivor.start())
@@ -67,7 +67,7 @@ class StaleSurvivor(NodesTest):
             cluster.ctl("balance", "--auto=off")
             survivor, image = cluster[3], cluster.work / "image"
             survivor.stop()
-            destination = survivor.stored()[1]
+            destination = survivor.replica_dir(1)
             shutil.copytree(destination, image)
             survivor.start()
             shard = owners(cluster).index(2)
@@ -102,7 +102,7 @@ class StaleSurvivor(NodesTest):
             await_point(cluster)
             survivor, image = cluster[3], cluster.work / "image"
             survivor.stop()
-            replica = survivor.stored()[1]
+            replica = survivor.replica_dir(1)
             shutil.copytree(replica, image)
             survivor.start()
             merge(cluster, "row/5")

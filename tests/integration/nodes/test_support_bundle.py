@@ -67,7 +67,7 @@ class SupportBundle(NodesTest):
                       'EVAL "redis.log(redis.LOG_WARNING, ARGV[1])" 0 PLANTED-script')
             wait_for(lambda: node.logged("PLANTED-script") and node.logged("PLANTED-denied"), "the full log has them")
             secrets = ["PLANTED", "PRIVATE KEY", cluster.token, token[-20:], cluster.ctl("node", "token")]
-            for key in (node.data / "tls/node.key", cluster.profile / "root.key"):
+            for key in (node.tls_dir / "node.key", cluster.profile / "root.key"):
                 secrets += key.read_text().splitlines()[1:3]
 
             files, missing = self.collect(cluster)
@@ -82,7 +82,7 @@ class SupportBundle(NodesTest):
 
             self.assert_fails(cluster.run(as_shop, "support-bundle", cwd=cluster.work), 1, "admin")
             self.assertEqual(list(cluster.work.glob("*.gz")), [])
-            with grpc.insecure_channel(f"{node.host}:7401", OPTIONS) as channel, self.assertRaisesRegex(grpc.RpcError, "UNIMPLEMENTED"):
+            with grpc.insecure_channel(node.enrollment_address, OPTIONS) as channel, self.assertRaisesRegex(grpc.RpcError, "UNIMPLEMENTED"):
                 channel.unary_unary(DIAGNOSTICS)(b"", timeout=60)
             self.assertEqual(node.stop(), 0)
 
@@ -92,9 +92,9 @@ class SupportBundle(NodesTest):
             self.assertEqual(self.collect(cluster)[1], set())
             first, second, dead = cluster[1], cluster[2], cluster[3]
             dead.kill()
-            controller = second.stored()[0]
+            controller = second.replica_dir(0)
             second.process.send_signal(signal.SIGSTOP)
-            os.kill(second.replicas()[0], signal.SIGKILL)
+            second.signal_replica(0, signal.SIGKILL)
             controller.rename(cluster.work / "moved")
             controller.write_text("not a directory")
             second.process.send_signal(signal.SIGCONT)

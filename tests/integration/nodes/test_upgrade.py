@@ -73,7 +73,7 @@ class Upgrade(NodesTest):
             join(2, OLD)
             former = copy_files(cluster[2], "former")
             cluster[2].kill()
-            shutil.rmtree(cluster[2].data / "tls")
+            shutil.rmtree(cluster[2].tls_dir)
             join(2, OLD)
             join(3, OLD)
             cluster[3].kill()

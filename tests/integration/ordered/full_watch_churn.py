@@ -6,7 +6,7 @@ import time
 import ordered
 from checks import run_tests
 from test_watches import WatchCase, by_key
-from two_groups import GROUPS, TwoGroups
+from two_groups import GROUPS
 
 KEYS = [b"o/%d" % i for i in range(10)] + [b"o-hashed"]
 

@@ -7,7 +7,8 @@ import unittest
 import urllib.request
 
 from node_gateway import NodeGatewayTest
-from nodes import SOURCE, is_alive, wait_for
+from nodes import SOURCE, wait_for
+from processes import is_alive
 from redis_gateway import Redis, free_ports
 
 

@@ -98,7 +98,7 @@ class Renewal(unittest.TestCase):
 
     def redis_client(self):
         """The gateway and its client both have the certificate that expires."""
-        tls = self.cluster[1].data / "tls"
+        tls = self.cluster[1].tls_dir
         self.start("expired", BUILD / "bin/shardkv-redis", f"--listen={self.host}:{REDIS_PORT}", "--allow-anonymous",
                    f"--controllers={self.cluster.addresses}",
                    *(f"--tls-{name}={path}" for name, path in zip(("ca", "cert", "key"), self.files("expired"), strict=True)),

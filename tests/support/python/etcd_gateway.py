@@ -111,9 +111,4 @@ class EtcdNodes(Nodes):
         wait_for(listens, f"the etcd gateway of node {number} listens")
 
     def gateway_pid(self, number):
-        pid = self[number].process.pid
-        for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split():
-            with contextlib.suppress(OSError):
-                if Path(f"/proc/{child}/cmdline").read_text().split("\0")[0].endswith("shardkv-etcd"):
-                    return int(child)
-        return None
+        return self[number].gateway_pid("shardkv-etcd")

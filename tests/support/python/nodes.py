@@ -7,7 +7,6 @@ import json
 import os
 import secrets
 import shutil
-import signal
 import subprocess
 import sys
 import tempfile
@@ -15,43 +14,28 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, Self
 
 from machine_faults import MachineFaults
+from node_layout import NodeLayout
+from processes import spawn
+from waiting import T, wait_until
 
 SOURCE = Path(__file__).resolve().parents[3]
-T = TypeVar("T")
 TIMEOUT = "--timeout=30s"  # for calls that need the controllers, which have no leader while the shared disk stalls
 
 
-def wait_for(condition: Callable[[], T], what: str, seconds: float = 90) -> T:
-    """Returns the first true result. The limit only ends a test that hangs."""
-    began = time.monotonic()
-    while not (result := condition()):
-        waited = time.monotonic() - began
-        assert waited < seconds, f"not within {seconds} s: {what}"
-        time.sleep(min(0.05 + waited / 20, 0.25))  # most conditions start shardctl, which competes with the servers
-    return result
+def wait_for(condition: Callable[[], T | None], what: str, seconds: float = 90) -> T:
+    """Polls slowly: most conditions start shardctl, which competes with the servers."""
+    return wait_until(condition, what, seconds, pause=0.05, pause_max=0.25)
 
 
-def is_alive(pid: int) -> bool:
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
-    except OSError:
-        return False
-
-
-class Machine:
+class Machine(NodeLayout):
     def __init__(self, cluster: Nodes, number: int) -> None:
+        super().__init__(f"{cluster.network}.{number}", cluster.work / f"node{number}")
         self.cluster = cluster
-        self.host = f"{cluster.network}.{number}"
-        self.address = f"{self.host}:7400"
-        self.data = cluster.work / f"node{number}"
-        self.log = cluster.work / f"node{number}.log"
-        self.flags: list[str] = []
         self.environment: dict[str, str] = {}  # added to the cluster's
         self.faults: MachineFaults | None = None
-        self.process: subprocess.Popen[bytes] | None = None
 
     def set_faults(self, **faults: int) -> None:
         """As MachineFaults.set. Call it once before the machine starts, and then at any time."""
@@ -61,14 +45,12 @@ class Machine:
         self.faults.set(**faults)
 
     def command(self, *flags: str) -> list[str]:
-        return [f"{self.cluster.bin}/shardkv", "node", f"--data={self.data}", f"--listen={self.host}",
-                *self.cluster.common_flags, *flags]
+        return [*self.node_command(self.cluster.bin), *self.cluster.common_flags, *flags]
 
     def start(self, *flags: str) -> Machine:
         """Without flags, it uses those of the last start, or else joins with the cluster's token."""
         self.flags = list(flags) or self.flags or [f"--join={self.cluster.join}", f"--token={self.cluster.token}"]
-        with self.log.open("ab") as log:
-            self.process = subprocess.Popen(self.command(*self.flags), stderr=log, env=self.cluster.environment | self.environment)
+        self.process = spawn(self.command(*self.flags), self.cluster.environment | self.environment, self.log, stdout=None)
         return self
 
     def refuses(self, *flags: str) -> subprocess.CompletedProcess[str]:
@@ -76,48 +58,15 @@ class Machine:
         return subprocess.run(self.command(*flags), env=self.cluster.environment, capture_output=True, text=True,
                               timeout=60, check=False)
 
-    def replicas(self) -> dict[int, int]:
-        """The process of each group that has one here."""
-        found = {}
-        with contextlib.suppress(OSError, AttributeError):
-            pid = self.process.pid
-            for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split():
-                with contextlib.suppress(OSError):
-                    for word in Path(f"/proc/{child}/cmdline").read_text().split("\0"):
-                        if word.startswith(f"--data={self.data}/replicas/"):
-                            found[int(Path(word).name.split("-")[0])] = int(child)
-        return found
-
-    def stored(self) -> list[Path]:
-        return sorted(path for path in (self.data / "replicas").glob("*") if path.is_dir())
-
     def stop(self) -> int:
         self.process.terminate()
         code = self.process.wait(90)
         self.process = None
         return code
 
-    def kill(self) -> None:
-        """A power failure."""
-        if self.process is not None:
-            self.process.send_signal(signal.SIGSTOP)
-            pid = self.process.pid
-            children = []
-            with contextlib.suppress(OSError):
-                children = [int(child) for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
-            for child in children:
-                os.kill(child, signal.SIGKILL)
-            self.process.kill()
-            self.process.wait()
-            self.process = None
-            wait_for(lambda: not any(map(is_alive, children)), "the replicas are gone")
-
     def destroy(self) -> None:
         self.kill()
         shutil.rmtree(self.data)
-
-    def logged(self, *words: str) -> bool:
-        return any(all(word in line for word in words) for line in self.log.read_text().splitlines())
 
 
 class Nodes:
@@ -139,7 +88,7 @@ class Nodes:
     def __getitem__(self, number: int) -> Machine:
         return self.machines[number]
 
-    def __enter__(self) -> Nodes:  # noqa: PYI034
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, kind: object, *error: object) -> None:

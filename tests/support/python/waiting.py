@@ -24,6 +24,14 @@ def wait_until(condition: Callable[[], T | None], what: str = "the condition hol
     return result
 
 
+def holds_within(condition: Callable[[], object], timeout_s: float) -> bool:
+    """For a caller that goes on, or reports the failure itself."""
+    try:
+        return bool(wait_until(condition, seconds=timeout_s, pause=0.05))
+    except TimedOut:
+        return False
+
+
 def eventually(check: Callable[[], object], seconds: float = 60, pause: float = 0.1) -> None:
     """Repeats `check` while it returns False or fails an assertion. The last failed assertion is the error."""
     failure: AssertionError | None = None

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from bank import Bank
-from cluster import PATIENCE_S, Result, Shardctl, expect, scratch_cluster, wait_until
+from cluster import PATIENCE_S, Result, Shardctl, expect, holds_within, scratch_cluster
 from etcd_clients import EtcdClients
 from readers import image_of_export
 from redis_workload import audit_restored
@@ -166,7 +166,7 @@ class InterruptedBackups(Backups):
         with self.active():
             began = now()
             process = self.ctl.start("backup", self.place, "--whole", "--rate=2MB/s")
-            wait_until(lambda: process.poll() is not None, rng.uniform(0.1, 2.5))
+            holds_within(lambda: process.poll() is not None, rng.uniform(0.1, 2.5))
             process.send_signal(rng.choice([signal.SIGINT, signal.SIGTERM, signal.SIGKILL]))
             result = self.ctl.finish(process)
         ended = now()
@@ -211,7 +211,7 @@ class PointInTime(Workload):
             began = now()
             follower = self.follower = self.ctl.start("backup", self.place, "--follow")
             duration_s = rng.uniform(6, 20)
-            wait_until(lambda: follower.poll() is not None or self.must_stop()
+            holds_within(lambda: follower.poll() is not None or self.must_stop()
                        or (self.round.ending.is_set() and now() > began + 6), duration_s)
             exited = follower.poll() is not None
             follower.send_signal(signal.SIGKILL if self.must_stop() else rng.choice([signal.SIGTERM, signal.SIGKILL]))

@@ -5,7 +5,7 @@ import functools
 import random
 from collections.abc import Callable
 
-from cluster import PATIENCE_S, Cluster, Violation, expect, wait_until
+from cluster import PATIENCE_S, Cluster, Violation, expect, holds_within
 from keys import SHARD_COUNT, key_in
 from workload import RECOVERY_S, Image, Workload, Write, check_transient, now
 
@@ -44,7 +44,7 @@ def await_policies(cluster: Cluster) -> None:
     """Waits until every group enforces the roles and quotas set so far. Groups receive them together, in order."""
     cluster.ctl.until_done("role", "grant-permission", "tenant", "read", "marker/", done_if="already")
     with cluster.connect("tenant") as tenant:
-        expect(wait_until(lambda: holds_in_all_shards(tenant, Authorization.prefix, denied=True)
+        expect(holds_within(lambda: holds_in_all_shards(tenant, Authorization.prefix, denied=True)
                           and holds_in_all_shards(tenant, "marker/", denied=False), PATIENCE_S),
                f"the groups do not enforce the tenant's permissions after {PATIENCE_S} s")
 

@@ -6,7 +6,7 @@ import math
 import random
 from dataclasses import dataclass, field
 
-from cluster import PATIENCE_S, expect, wait_until
+from cluster import PATIENCE_S, expect, holds_within
 from keys import SHARD_COUNT, SHARD_WITHOUT_TTLS, key_in
 from workload import RECOVERY_S, Image, Outcome, Workload, Write, now
 
@@ -112,7 +112,7 @@ class Ttls(Workload):
         lease = self.new_lease(0, 0.1)
         lease.write.perform(lambda: self.db.put(lease.key, VALUE, ttl=lease.ttl_s, timeout=PATIENCE_S))
         keys = [each.key for each in [*self.leases, lease] if each.write.outcome == Outcome.DONE]
-        expect(wait_until(lambda: not any(self.db.get_many(keys, timeout=PATIENCE_S)), PATIENCE_S),
+        expect(holds_within(lambda: not any(self.db.get_many(keys, timeout=PATIENCE_S)), PATIENCE_S),
                f"some of {keys} have not expired after {PATIENCE_S} s")
 
     def check_image(self, image: Image) -> None:

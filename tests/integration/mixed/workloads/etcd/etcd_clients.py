@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import grpc
-from cluster import PATIENCE_S, Shardctl, expect, wait_until
+from cluster import PATIENCE_S, Shardctl, expect, holds_within
 from etcd_client import Etcd, Stream, pb, prefix
 from etcd_history import Call, History
 from gateways import EtcdGateways
@@ -265,7 +265,7 @@ class EtcdClients(Workload):
 
         if window.began > self.opened_at:
             with self.gateways.connect_to_restored(ctl) as etcd:
-                expect(wait_until(audited, PATIENCE_S), f"{window.source} is not served: {self.last_error!r}")
+                expect(holds_within(audited, PATIENCE_S), f"{window.source} is not served: {self.last_error!r}")
             self.round.count("etcd audits of backups")
 
     def finish(self) -> None:
@@ -278,7 +278,7 @@ class EtcdClients(Workload):
                 return not any(kv.lease for kv in kvs)
             return False
 
-        expect(wait_until(lambda: all(map(sees_no_lease, self.clients)), PATIENCE_S),
+        expect(holds_within(lambda: all(map(sees_no_lease, self.clients)), PATIENCE_S),
                f"keys outlive their leases; the last error was {self.last_error!r}")
         self.history.finish()
         self.close()

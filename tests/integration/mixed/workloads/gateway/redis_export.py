@@ -4,7 +4,7 @@ from __future__ import annotations
 import random
 from pathlib import Path
 
-from cluster import PATIENCE_S, expect, wait_until
+from cluster import PATIENCE_S, expect, holds_within
 from gateways import Connection, redis_gateway
 from keys import key_in
 from redis_keys import SHARDS
@@ -44,7 +44,7 @@ class RedisExport(RedisWorkload):
         redis.port = int(port)
         Path(redis.work, "dump.rdb").write_bytes(b"".join(chunks))
         with redis, redis.client() as client:
-            expect(wait_until(lambda: client("PING") == "PONG", PATIENCE_S), "Redis does not finish loading the export")
+            expect(holds_within(lambda: client("PING") == "PONG", PATIENCE_S), "Redis does not finish loading the export")
             log = [entry.decode().split() for entry in client("LRANGE", self.LOG, 0, -1)]
             balances = [int(value or 0) for value in client("MGET", *self.ACCOUNTS)]
         logged = [sum((target == key) - (source == key) for source, target in log) for key in self.ACCOUNTS]

@@ -45,7 +45,7 @@ import math
 import random
 from collections.abc import Iterator
 
-from cluster import PATIENCE_S, Shardctl, Violation, expect, wait_until
+from cluster import PATIENCE_S, Shardctl, Violation, expect, holds_within
 from gateways import Connection, Disconnected, Refused
 from workload import Image, Outcome, Round, Workload, Write, now
 
@@ -151,7 +151,7 @@ class RedisWorkload(Workload):
                 return True
             return False
 
-        expect(wait_until(audited, PATIENCE_S), "the final audit keeps failing")
+        expect(holds_within(audited, PATIENCE_S), "the final audit keeps failing")
 
     def close(self) -> None:
         for thread in range(self.threads):
