@@ -90,21 +90,21 @@ declare -A kv_address=()
 kv_groups=1 kv_shards=64 kv_flags=() # further flags of the groups' replicas
 kv_seen=() # where the servers that were started with kv_metrics=yes tell their metrics
 kv_ids=$(seq "${SHARDKV_BENCH_REPLICAS:-3}")
-kv_addresses() { # group [=]: all with commas between; with = each behind its id
+kv_addresses() { # group: all with commas between
     local i
-    for i in $kv_ids; do echo "${2:+$i=}${kv_address[$1-$i]}"; done | paste -sd,
+    for i in $kv_ids; do echo "${kv_address[$1-$i]}"; done | paste -sd,
 }
 kv_start_replica() { # group id
-    local program=shardkv extra=(--group "$1" --controllers "$SHARDKV_CONTROLLERS" "${kv_flags[@]}")
-    [ "$1" != 0 ] || program=shardctrler extra=(--shards "$kv_shards")
+    local command extra=(--controllers "$SHARDKV_CONTROLLERS" "${kv_flags[@]}")
+    [ "$1" != 0 ] || extra=(--shards "$kv_shards")
     if [ -n "${kv_metrics:-}" ]; then
         take_port
         extra+=(--metrics "127.0.0.1:$port")
         kv_seen+=("127.0.0.1:$port")
     fi
-    "${server[@]}" "$bin/$program" --cluster "$SHARDKV_CLUSTER" --id "$2" --listen "${kv_address[$1-$2]}" \
-        --peers "$(kv_addresses "$1" =)" \
-        --data "$dir/kv-$1-$2" "${extra[@]}" >>"$dir/kv-$1-$2.log" 2>&1 &
+    mapfile -t command < <(python3 -B "$root/tests/support/python/servers.py" "$bin" "$1" "$2" "$dir/kv-$1-$2" "$(kv_addresses "$1")")
+    "${server[@]}" "${command[@]}" --cluster "$SHARDKV_CLUSTER" --listen "${kv_address[$1-$2]}" "${extra[@]}" \
+        >>"$dir/kv-$1-$2.log" 2>&1 &
     pids[kv-$1-$2]=$!
 }
 kv_ctl() { "$bin/shardctl" "$@"; }

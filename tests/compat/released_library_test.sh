@@ -8,8 +8,8 @@ SHARDKV_CONTROLLERS=$(at 0)
 export SHARDKV_CLUSTER=library SHARDKV_CONTROLLERS
 library=$bin/../lib/libshardkv.so.0
 
-start ctl "$bin/shardctrler" --id 1 --peers "1=$(at 0)" --shards 4
-start g1 "$bin/shardkv" --id 1 --peers "1=$(at 1)" --group 1
+start_server ctl 0 1 "$(at 0)" --shards 4
+start_server g1 1 1 "$(at 1)"
 until_true 30 "$ctl" join --wait "1=$(at 1)" || fail "group 1 does not join"
 # The stack protector detects a library that writes past the end of that release's structs.
 expect 0 "" cc -pthread -fstack-protector-all "$released/client.c" "$library" -o "$work/client"

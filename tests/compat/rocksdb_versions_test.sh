@@ -17,12 +17,12 @@ short_log=(--flush-log-size=2MiB --segment-size=1MiB --log-cache-size=1MiB --mem
 
 replica() { # ID BIN_DIR FLAG...: starts or restarts it
     [ -z "${process[g$1]:-}" ] || end "g$1" KILL
-    start "g$1" "$2/shardkv" --group 1 --id "$1" --peers "$(peers "$members")" "${@:3}"
+    bin=$2 start_server "g$1" 1 "$1" "$members" "${@:3}"
 }
 new_cluster() { # BIN_DIR
     for name in "${!process[@]}"; do end "$name" KILL; done
     rm -rf "${work:?}"/{c,g1,g2,g3}{,.log}
-    start c "$bin/shardctrler" --id 1 --peers "1=$(at 0)" --shards 2
+    start_server c 0 1 "$(at 0)" --shards 2
     for id in 1 2 3; do replica $id "$1" --flush-log-size=1GiB; done
     expect 0 "" "$ctl" join "1=$members" --wait --timeout=30s
     until_true 60 "$ctl" health || fail "the new cluster is not healthy"

@@ -9,8 +9,8 @@ group="$(at 1),$(at 2),$(at 3)"
 SHARDKV_CONTROLLERS=$(at 0)
 export SHARDKV_CONTROLLERS SHARDKV_CLUSTER=upgrade
 
-controller() { start ctl "$1/shardctrler" --id 1 --peers "1=$(at 0)" --shards 4; } # BIN_DIR
-replica() { start "g$2" "$1/shardkv" --group 1 --id "$2" --peers "$(peers "$group")"; } # BIN_DIR ID
+controller() { bin=$1 start_server ctl 0 1 "$(at 0)" --shards 4; } # BIN_DIR
+replica() { bin=$1 start_server "g$2" 1 "$2" "$group"; } # BIN_DIR ID
 well() { until_true 30 "$ctl" health || fail "the cluster is not well"; }
 renew() { # ID
     end "g$1" TERM

@@ -40,8 +40,8 @@ until_true 30 answers || fail "the server does not start: $(tail -3 "$work/s3.lo
 start_cluster() { # NAME SHARDS PORT
     export SHARDKV_CLUSTER=$1 SHARDKV_CONTROLLERS
     SHARDKV_CONTROLLERS=$(at "$3")
-    start "c-$1" "$bin/shardctrler" --id 1 --peers "1=$(at "$3")" --shards "$2"
-    start "g-$1" "$bin/shardkv" --group 1 --id 1 --peers "1=$(at $(($3 + 1)))" --controllers "$SHARDKV_CONTROLLERS"
+    start_server "c-$1" 0 1 "$(at "$3")" --shards "$2"
+    start_server "g-$1" 1 1 "$(at $(($3 + 1)))" --controllers "$SHARDKV_CONTROLLERS"
     until_true 15 "$ctl" query || fail "no controller"
     expect 0 "" "$ctl" join "1=$(at $(($3 + 1)))" --wait
 }

@@ -8,10 +8,10 @@
 export SHARDKV_CLUSTER=checks SHARDKV_CONTROLLERS
 SHARDKV_CONTROLLERS=$(at 0)
 three="$(at 1),$(at 2),$(at 3)"
-start c "$bin/shardctrler" --id 1 --peers "1=$(at 0)" --shards 48
+start_server c 0 1 "$(at 0)" --shards 48
 for i in 1 2 3; do
     # A busy machine is no reason for another leader here: the one before would keep what it held.
-    start "r$i" "$bin/shardkv" --group 1 --id $i --peers "$(peers "$three")" --controllers "$SHARDKV_CONTROLLERS" \
+    start_server "r$i" 1 $i "$three" --controllers "$SHARDKV_CONTROLLERS" \
         --metrics "$(at $((3 + i)))" --election-timeout=2s
 done
 until_true 15 "$ctl" query || fail "no controller"
@@ -74,8 +74,8 @@ anew() {
         end "$name" KILL
         rm -rf "${work:?}/$name"
     done
-    start c "$bin/shardctrler" --id 1 --peers "1=$(at 0)" --shards 5
-    start alone "$bin/shardkv" --group 1 --id 1 --peers "1=$(at 7)" --controllers "$SHARDKV_CONTROLLERS"
+    start_server c 0 1 "$(at 0)" --shards 5
+    start_server alone 1 1 "$(at 7)" --controllers "$SHARDKV_CONTROLLERS"
     until_true 15 "$ctl" query || fail "no controller"
     expect 0 "" "$ctl" join "1=$(at 7)" --wait
 }

@@ -6,9 +6,9 @@
 # shellcheck source-path=SCRIPTDIR source=../../support/cluster/servers.sh
 . "$(dirname "$0")/../../support/cluster/servers.sh"
 
-start_controller() { start "$1" "$bin/shardctrler" --id 1 --peers "1=$2" --shards "$3"; }
+start_controller() { start_server "$1" 0 1 "$2" --shards "$3"; }
 start_replica() { # NAME GROUP ID ADDRESSES [FLAG...]
-    start "$1" "$bin/shardkv" --group "$2" --id "$3" --peers "$(peers "$4")" --controllers "$SHARDKV_CONTROLLERS" "${@:5}"
+    start_server "$1" "$2" "$3" "$4" --controllers "$SHARDKV_CONTROLLERS" "${@:5}"
 }
 lose() { # NAME: at once, with all that it had
     end "$1" KILL

@@ -7,7 +7,7 @@
 
 bank=(python3 "$(dirname "$0")/point_in_time.py")
 start_replica() { # NAME GROUP ID ADDRESSES
-    start "$1" "$bin/shardkv" --group "$2" --id "$3" --peers "$(peers "$4")" --controllers "$SHARDKV_CONTROLLERS"
+    start_server "$1" "$2" "$3" "$4" --controllers "$SHARDKV_CONTROLLERS"
 }
 now() { date +%s%3N; }
 follow() {
@@ -50,7 +50,7 @@ restore_phase() { # INDEX
 export SHARDKV_CLUSTER=bank SHARDKV_CONTROLLERS
 SHARDKV_CONTROLLERS=$(at 0)
 three="$(at 1),$(at 2),$(at 3)"
-start c "$bin/shardctrler" --id 1 --peers "1=$(at 0)" --shards 8
+start_server c 0 1 "$(at 0)" --shards 8
 for i in 1 2 3; do start_replica "g1-$i" 1 $i "$three"; done
 start_replica g2-1 2 1 "$(at 4)"
 start_replica g3-1 3 1 "$(at 5)"

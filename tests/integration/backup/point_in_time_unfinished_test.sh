@@ -98,8 +98,8 @@ expect_restored_before_txn() { # UNIX_MS VALUE
 
 export SHARDKV_CLUSTER=unfinished SHARDKV_CONTROLLERS
 SHARDKV_CONTROLLERS=$(at 0)
-start c "$bin/shardctrler" --id 1 --peers "1=$(at 0)" --shards 16
-start_group() { start "g$1" "$bin/shardkv" --group "$1" --id 1 --peers "1=$(at "$1")" --controllers "$SHARDKV_CONTROLLERS"; }
+start_server c 0 1 "$(at 0)" --shards 16
+start_group() { start_server "g$1" "$1" 1 "$(at "$1")" --controllers "$SHARDKV_CONTROLLERS"; }
 start_group 1
 start_group 2
 until_true 15 "$ctl" query || fail "no controller"

@@ -11,14 +11,14 @@ three="$(at 1),$(at 2),$(at 3)"
 rows=36000
 
 start_replica() { # ID
-    start "g$1" "$bin/shardkv" --group 1 --id "$1" --peers "$(peers "$three")" --controllers "$(at 0)" \
+    start_server "g$1" 1 "$1" "$three" --controllers "$(at 0)" \
         --flush-log-size=1GiB --metrics "$(at $((4 + $1)))"
 }
 new_cluster() { # SHARDS
     local name i
     for name in "${!process[@]}"; do end "$name" KILL; done
     rm -rf "${work:?}"/{c,g1,g2,g3}
-    start c "$bin/shardctrler" --id 1 --peers "1=$(at 0)" --shards "$1"
+    start_server c 0 1 "$(at 0)" --shards "$1"
     for i in 1 2 3; do start_replica $i; done
     until_true 15 "$ctl" query || fail "no controller"
     expect 0 "" "$ctl" join "1=$three" --wait

@@ -18,8 +18,8 @@ new_cluster() { # [as USER]
     local name
     for name in "${!process[@]}"; do end "$name" KILL; done
     rm -rf "${work:?}"/{c,g}
-    "$@" start c "$bin/shardctrler" --id 1 --peers "1=$(at 0)" --shards 4
-    "$@" start g "$bin/shardkv" --group 1 --id 1 --peers "1=$(at 1)"
+    "$@" start_server c 0 1 "$(at 0)" --shards 4
+    "$@" start_server g 1 1 "$(at 1)"
     until_true 30 "$ctl" query || fail "no controller"
     until_true 30 "$ctl" health "$(at 1)" || fail "no replica"
     ok join "1=$(at 1)" --wait

@@ -47,9 +47,9 @@ group="$(at 3),$(at 4),$(at 5)"
 export SHARDKV_CONTROLLERS=$controllers SHARDKV_CLUSTER=auth
 
 start_controller() {
-    as server start "c$1" "$bin/shardctrler" --id "$1" --peers "$(peers "$controllers")" --shards 8 --audit-log "$work/audit" "${@:2}"
+    as server start_server "c$1" 0 "$1" "$controllers" --shards 8 --audit-log "$work/audit" "${@:2}"
 }
-start_replica() { as server start "g$1" "$bin/shardkv" --group 1 --id "$1" --peers "$(peers "$group")" --audit-log "$work/audit" --audit-writes; }
+start_replica() { as server start_server "g$1" 1 "$1" "$group" --audit-log "$work/audit" --audit-writes; }
 for i in 1 2 3; do start_controller $i; start_replica $i; done
 until_true 15 as_root query || fail "no controllers"
 allow root join "1=$group" --wait
@@ -250,7 +250,7 @@ for line in open(sys.argv[1]): json.loads(line)' "$work/audit" || fail "a line o
 
 # ---- servers go on speaking with each other: a new group is founded, is joined, and takes shards over
 
-start_other() { as server start other "$bin/shardkv" --group 2 --id 1 --peers "1=$(at 6)" --audit-log "$work/audit" \
+start_other() { as server start_server other 2 1 "$(at 6)" --audit-log "$work/audit" \
     --metrics "$(at 7)" --metrics-tls; }
 start_other
 until_true 15 as_root join "2=$(at 6)" || fail "a second group cannot be joined"

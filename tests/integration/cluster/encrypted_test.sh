@@ -29,8 +29,8 @@ fcntl.ioctl(os.open(sys.argv[2], os.O_RDONLY), SET_POLICY, struct.pack("8B16s", 
 END
 }
 replicas() {
-    start disk/plain "$bin/shardkv" --group 1 --id 1 --peers "1=$(at 1)" --segment-size=1MiB --disk-reserve=0
-    start disk/secret "$bin/shardkv" --group 2 --id 1 --peers "1=$(at 2)" --segment-size=1MiB --disk-reserve=0
+    start_server disk/plain 1 1 "$(at 1)" --segment-size=1MiB --disk-reserve=0
+    start_server disk/secret 2 1 "$(at 2)" --segment-size=1MiB --disk-reserve=0
 }
 stop() {
     end disk/plain TERM
@@ -43,7 +43,7 @@ truncate -s 128M "$work/image"
 mkfs.ext4 -q -F -b 4096 -O encrypt "$work/image" && mount -o loop "$work/image" "$disk" || skip "cannot mount an ext4 image"
 mkdir "$disk/plain" "$disk/secret"
 unlock || skip "the kernel does not support directory encryption"
-start ctl "$bin/shardctrler" --id 1 --peers "1=$(at 0)" --shards 1
+start_server ctl 0 1 "$(at 0)" --shards 1
 replicas
 until_true 30 "$ctl" join --wait "2=$(at 2)" || fail "the encrypted replica does not join"
 expect 0 "" "$ctl" put hidden-key hidden-value

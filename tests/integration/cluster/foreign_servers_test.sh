@@ -13,12 +13,12 @@ export SHARDKV_CONTROLLERS=$controllers
 # A client picks one of three addresses at random, and each round starts seven clients.
 ROUNDS=8
 
-controller() { start "c$1" "$bin/shardctrler" --cluster ours --id "$1" --peers "$(peers "$controllers")" --shards 4; }
+controller() { start_server "c$1" 0 "$1" "$controllers" --cluster ours --shards 4; }
 other() { "$ctl" --controllers "$(at 2)" "$@"; }
 
 for i in 1 2 3; do
     controller "$i"
-    start "r$i" "$bin/shardkv" --cluster ours --group 1 --id "$i" --peers "$(peers "$group")"
+    start_server "r$i" 1 "$i" "$group" --cluster ours
 done
 until_true 60 "$ctl" join --wait "1=$group" || fail "group 1 does not join"
 expect 0 "" "$ctl" put who ours
@@ -28,8 +28,8 @@ end r3 TERM
 
 for name in theirs ours; do
     echo "== the other cluster is named '$name'"
-    start "c-$name" "$bin/shardctrler" --cluster $name --id 1 --peers "1=$(at 2)" --shards 4
-    start "r-$name" "$bin/shardkv" --cluster $name --group 1 --id 1 --peers "1=$(at 5)" --controllers "$(at 2)"
+    start_server "c-$name" 0 1 "$(at 2)" --cluster $name --shards 4
+    start_server "r-$name" 1 1 "$(at 5)" --cluster $name --controllers "$(at 2)"
     until_true 60 other join --wait "1=$(at 5)" || fail "the other cluster does not start"
     other put who theirs >/dev/null || fail "the other cluster takes no put"
     for round in $(seq $ROUNDS); do
@@ -60,7 +60,7 @@ expect 0 "" "$ctl" put who before
 until_true 30 grep -q before "$work/live" || fail "the open watch does not start"
 for i in 1 2; do end "c$i" KILL; done
 until_true 30 grep -q controllers.not_followed "$work/r1.log" "$work/r2.log" || fail "no replica has met the foreign controller"
-start g2 "$bin/shardkv" --cluster ours --group 2 --id 1 --peers "1=$(at 6)"
+start_server g2 2 1 "$(at 6)" --cluster ours
 "$ctl" put patient v --timeout=60s >"$work/patient" 2>&1 &
 patient=$!
 until_true 30 has_keywords "no_config & another cluster" "$work/g2.log" || fail "the new server does not wait"

@@ -7,8 +7,8 @@ group="$(at 1),$(at 2),$(at 3)"
 SHARDKV_CONTROLLERS=$(at 0)
 export SHARDKV_CLUSTER=disks SHARDKV_CONTROLLERS
 
-controller() { start ctl "$bin/shardctrler" --id 1 --peers "1=$(at 0)" --shards "$1"; }
-replica() { start "r$1" "$bin/shardkv" --group 1 --id "$1" --peers "$(peers "$group")" "${@:2}"; }
+controller() { start_server ctl 0 1 "$(at 0)" --shards "$1"; }
+replica() { start_server "r$1" 1 "$1" "$group" "${@:2}"; }
 # shellcheck disable=SC2317  # called by until_true
 health_says() { has_keywords "$1" <<<"$("$ctl" health --timeout=1s 2>&1)"; }
 wipe() {

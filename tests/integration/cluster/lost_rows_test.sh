@@ -12,10 +12,10 @@ rows=4000 lost=1500 # shard 0 has about half of the rows, and loses most of them
 
 start_three() {
     for i in 1 2 3; do
-        start "r$i" "$bin/shardkv" --group 1 --id $i --peers "$(peers "$three")" --scrub-rate=0
+        start_server "r$i" 1 $i "$three" --scrub-rate=0
     done
 }
-start_single() { start single "$bin/shardkv" --group 2 --id 1 --peers "1=$(at 4)" --scrub-rate=0; }
+start_single() { start_server single 2 1 "$(at 4)" --scrub-rate=0; }
 lose_rows() { # SERVER...
     local name
     for name; do end "$name" TERM; done
@@ -31,7 +31,7 @@ all_run() {
     done
 }
 
-start c "$bin/shardctrler" --id 1 --peers "1=$(at 0)" --shards 2
+start_server c 0 1 "$(at 0)" --shards 2
 start_three
 start_single
 until_true 15 "$ctl" query || fail "no controller"

@@ -10,8 +10,8 @@ export SHARDKV_CLUSTER=floor SHARDKV_CONTROLLERS
 key='{t}lock'
 
 quick=(--election-timeout=50ms --heartbeat=20ms) # a restarted only voter waits for ten election timeouts
-controller() { start ctl "$bin/shardctrler" "${quick[@]}" --id 1 --peers "1=$(at 0)" --shards "$1"; }
-replica() { start "g$1" "$bin/shardkv" "${quick[@]}" --group "$1" --id 1 --peers "1=$(at "$1")"; }
+controller() { start_server ctl 0 1 "$(at 0)" "${quick[@]}" --shards "$1"; }
+replica() { start_server "g$1" "$1" 1 "$(at "$1")" "${quick[@]}"; }
 join() { until_true 60 "$ctl" join --wait "$1=$(at "$1")" || fail "group $1 does not join"; }
 wipe() {
     end "$1" KILL

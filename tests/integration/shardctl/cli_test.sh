@@ -18,10 +18,10 @@ group1="$(at 3),$(at 4),$(at 5)"
 group2="$(at 6),$(at 7),$(at 8)"
 export SHARDKV_CONTROLLERS=$controllers SHARDKV_CLUSTER=cli
 
-start_controller() { start "c$1" "$bin/shardctrler" --id "$1" --peers "$(peers "$controllers")" --shards 8; }
+start_controller() { start_server "c$1" 0 "$1" "$controllers" --shards 8; }
 start_replica() { # GROUP ID
     local addresses=group$1
-    start "g$1-$2" "$bin/shardkv" --group "$1" --id "$2" --peers "$(peers "${!addresses}")"
+    start_server "g$1-$2" "$1" "$2" "${!addresses}"
 }
 
 # ---- without a cluster

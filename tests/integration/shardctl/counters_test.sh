@@ -14,8 +14,8 @@ has() { # KEY VALUE TTL_HOURS
     json "o['value'] == '$2' and round(o.get('ttl_ms', 0) / 3600e3) == $3" "$ctl" get "$1"
 }
 
-start ctl "$bin/shardctrler" --id 1 --peers "1=$(at 0)" --shards 4
-start g1 "$bin/shardkv" --group 1 --id 1 --peers "1=$(at 1)"
+start_server ctl 0 1 "$(at 0)" --shards 4
+start_server g1 1 1 "$(at 1)"
 until_true 60 "$ctl" join --wait "1=$(at 1)" || fail "the group does not join"
 
 echo "== counters"

@@ -11,10 +11,9 @@ SHARDKV_CONTROLLERS=$(at 0)
 export SHARDKV_CLUSTER=export SHARDKV_CONTROLLERS
 
 # No scrub: it would find the missing row first. The long election timeout keeps the chosen leader on a busy machine.
-replica() { start "r$1" "$bin/shardkv" --group 1 --id "$1" --peers "$(peers "$group")" --scrub-rate=0 --election-timeout=2s; }
+replica() { start_server "r$1" 1 "$1" "$group" --scrub-rate=0 --election-timeout=2s; }
 single() {
-    start single env LD_PRELOAD="$stall_sync" STALL_SYNC_FILE="$work/stall" \
-        "$bin/shardkv" --group 2 --id 1 --peers "1=$(at 4)"
+    LD_PRELOAD=$stall_sync STALL_SYNC_FILE=$work/stall start_server single 2 1 "$(at 4)"
 }
 lead() {
     until_true 30 "$ctl" health "$(at "$1")" || fail "replica $1 is not well"
@@ -54,7 +53,7 @@ confirmed_amid() {
     ! grep -qvE '^[0-9]+ rows, [0-9]+/s, [0-9]+%$' "$work/said" || fail "amid '$*': $(cat "$work/said")"
 }
 
-start ctl "$bin/shardctrler" --id 1 --peers "1=$(at 0)" --shards 2
+start_server ctl 0 1 "$(at 0)" --shards 2
 for i in 1 2 3; do replica $i; done
 single
 mkfifo "$work/pipe"

@@ -2,32 +2,10 @@
 # What people type by habit, and the files and places that they have: a value '-', export into what is no plain file, flags and
 # commands of other tools, files for load as other programs write them.
 #   habits_test.sh BIN_DIR
-# Ends the processes it started by their ids, and removes its folder.
-set -uo pipefail
-# shellcheck source-path=SCRIPTDIR source=../../support/keywords.sh
-. "$(dirname "$0")/../../support/keywords.sh"
-bin=$(cd "$1" && pwd)
-ctl=$bin/shardctl
-work=$(mktemp -d "${TMPDIR:-/tmp}/shardkv-habits-XXXXXX")
-read -r -a ports < <("$(dirname "$0")/../../support/ports.py" 2)
+# shellcheck source-path=SCRIPTDIR source=../../support/cluster/servers.sh
+. "$(dirname "$0")/../../support/cluster/servers.sh"
 cd "$work" || exit 1
-failures=0
-processes=()
 
-# shellcheck disable=SC2317  # called by the trap
-clean() {
-    local id
-    for id in "${processes[@]}"; do kill "$id" 2>/dev/null; done
-    wait 2>/dev/null
-    cd / && rm -rf "$work"
-}
-trap clean EXIT
-
-fail() {
-    failures=$((failures + 1))
-    echo "FAIL: $*"
-    head -3 "$work/out" "$work/err" 2>/dev/null | cut -c1-300
-}
 # expect CODE OUT ERR command...: the exit code, and a part of standard output and of standard error; a word of - wants that one empty.
 expect() {
     local want=$1 out=$2 err=$3 code
@@ -47,16 +25,11 @@ is() { # KEY VALUE
     [ "$got" = "$2" ] || fail "the value of '$1' is '$got' instead of '$2'"
 }
 
-controller=127.0.0.1:${ports[0]} group=127.0.0.1:${ports[1]}
+controller=$(at 0) group=$(at 1)
 export SHARDKV_CONTROLLERS=$controller SHARDKV_CLUSTER=habits
-"$bin/shardctrler" --id 1 --peers "1=$controller" --data "$work/c" --shards 8 2>"$work/c.log" &
-processes+=($!)
-"$bin/shardkv" --group 1 --id 1 --peers "1=$group" --data "$work/g" 2>"$work/g.log" &
-processes+=($!)
-for _ in $(seq 100); do
-    "$ctl" join "1=$group" --wait >/dev/null 2>&1 && break
-    sleep 0.1
-done
+start_server c 0 1 "$controller" --shards 8
+start_server g 1 1 "$group"
+until_true 30 "$ctl" join "1=$group" --wait || fail "the group does not join"
 
 # ---- a value that is a dash
 

@@ -5,8 +5,8 @@
 . "$(dirname "$0")/../../support/cluster/servers.sh"
 controllers=$(at 1),$(at 2),$(at 3)
 export SHARDKV_CLUSTER=status SHARDKV_CONTROLLERS=$controllers
-for id in 1 2 3; do start "c$id" "$bin/shardctrler" --id $id --peers "$(peers "$controllers")" --shards 4; done
-for id in 1 2; do start "g$id" "$bin/shardkv" --group $id --id 1 --peers "1=$(at $((3 + id)))"; done
+for id in 1 2 3; do start_server "c$id" 0 $id "$controllers" --shards 4; done
+for id in 1 2; do start_server "g$id" $id 1 "$(at $((3 + id)))"; done
 until_true 60 "$ctl" join --wait "1=$(at 4)" "2=$(at 5)" || fail "the groups did not join"
 expect 0 "5 servers, 2 groups" "$ctl" health --lag 30s
 

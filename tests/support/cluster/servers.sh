@@ -8,6 +8,7 @@ set -uo pipefail
 bin=$(cd "$1" && pwd)
 # shellcheck disable=SC2034  # the tests use it
 ctl=$bin/shardctl
+support=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 work=$(mktemp -d)
 declare -A process=() # name -> id
 failures=0
@@ -62,16 +63,21 @@ until_true() { # SECONDS command...
     done
 }
 
-read -r -a ports < <("$(dirname "${BASH_SOURCE[0]}")/../ports.py" 13)
+read -r -a ports < <("$support/ports.py" 13)
 at() { echo "127.0.0.1:${ports[$1]}"; }
-peers() { echo "1=${1//,/,X=}" | sed 's/X=/2=/; s/X=/3=/'; }
 
-start() { # NAME command...
-    local name=$1
-    shift
-    "$@" --data "$work/$name" >>"$work/$name.log" 2>&1 &
-    process[$name]=$!
+background() { # NAME command...
+    "${@:2}" >>"$work/$1.log" 2>&1 &
+    process[$1]=$!
     disown
+}
+start() { background "$@" --data "$work/$1"; } # NAME command...: for a test that spells out the flags
+# start_server NAME GROUP ID ADDRESSES [FLAG...]: a replica of the group whose first members have these addresses, or
+# with group 0 a controller. `bin=DIR start_server ...` starts another release. python/servers.py builds the command.
+start_server() {
+    local command
+    mapfile -t command < <(python3 -B "$support/python/servers.py" "$bin" "$2" "$3" "$work/$1" "$4")
+    background "$1" "${command[@]}" "${@:5}"
 }
 # shellcheck disable=SC2317  # called by until_true
 gone() { ! kill -0 "$1" 2>/dev/null; }

@@ -1,4 +1,9 @@
-"""One replica of a group that is configured by hand, or one controller."""
+"""One replica of a group that is configured by hand, or one controller.
+
+As a command, it prints a server's command line for the shell tests, one word a line:
+
+    servers.py BIN_DIR GROUP ID DATA ADDRESS[,ADDRESS...]
+"""
 from __future__ import annotations
 
 import http.client
@@ -6,6 +11,7 @@ import re
 import shutil
 import signal
 import subprocess
+import sys
 from collections.abc import Iterable, Mapping
 from contextlib import closing
 from pathlib import Path
@@ -111,3 +117,8 @@ class Server:
         found = re.search(rf"^shardkv_{re.escape(name)} (\S+)", self.scrape(timeout), re.MULTILINE)
         assert found, f"{self} has no metric {name}"
         return float(found[1])
+
+
+if __name__ == "__main__":
+    programs, group_id, member_id, directory, members = sys.argv[1:]
+    print(*server_command(programs, int(group_id), int(member_id), directory, dict(enumerate(members.split(","), 1))), sep="\n")
