@@ -5,6 +5,7 @@ skv_test(structure.includes long NO_SANITIZER COMMAND ${here}/check_includes.sh 
 skv_test(structure.methods default NO_SANITIZER COMMAND ${here}/check_methods.sh ${PROJECT_SOURCE_DIR})
 skv_test(structure.operations default NO_SANITIZER COMMAND ${PYTHON3} ${here}/check_operations.py ${PROJECT_SOURCE_DIR})
 skv_test(structure.conventions default NO_SANITIZER COMMAND ${PYTHON3} ${here}/check_conventions.py ${PROJECT_SOURCE_DIR})
+skv_test(structure.harness default NO_SANITIZER COMMAND ${PYTHON3} ${here}/check_harness.py ${PROJECT_SOURCE_DIR})
 skv_test(structure.dialect default NO_SANITIZER COMMAND ${here}/check_dialect.sh ${PROJECT_SOURCE_DIR})
 skv_test(structure.layout default NO_SANITIZER COMMAND ${here}/check_layout.sh ${PROJECT_SOURCE_DIR})
 skv_test(structure.skip_report default NO_SANITIZER COMMAND ${PYTHON3} ${here}/test_report.py)
