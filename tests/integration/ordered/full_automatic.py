@@ -71,7 +71,7 @@ class Automatic(unittest.TestCase):
             for _ in range(20):
                 self.client.put_many({b"t/%08d" % next(numbers): self.random.randbytes(200) for _ in range(10)}, timeout=60)
                 time.sleep(0.02)
-            with open(f"{self.cluster.work}/c.log", encoding="utf-8") as log:
+            with open(self.cluster.controller.log_path, encoding="utf-8") as log:
                 return "action=move reason=split-ahead" in log.read()
 
         wait_for(write_until_moved, "a new range moves ahead of the writer")

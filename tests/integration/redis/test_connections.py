@@ -187,7 +187,7 @@ class Process(GatewayTest):
     def test_the_port_opens_once_the_cluster_answers(self):
         self.gateway = Gateway(cluster, "--timeout=1s")
         Path(self.gateway.work, "log").touch()
-        pool = self.enterContext(ThreadPoolExecutor())  # the gateway is killed when this thread exits
+        pool = self.enterContext(ThreadPoolExecutor())
         with contextlib.ExitStack() as outage:
             outage.callback(cluster.controller.process.send_signal, signal.SIGCONT)
             cluster.controller.process.send_signal(signal.SIGSTOP)
