@@ -73,7 +73,7 @@ class Exports(Workload):
             self.round.tolerate("export", result, began)
             return False
         image = image_of_export("export", result.out, began, now(), True, prefix)
-        image.causal = consistent and not prefix
+        image.causal = not prefix
         self.round.check_image(image)
         return True
 
