@@ -7,6 +7,7 @@ skv_test(cluster.ReleasePrograms0.4 long TIMEOUT 900 ENV RELEASE_CFLAGS=-O0 PROP
 
 set(with_0_4 ENV SHARDKV_OLD_BIN_DIR=${v0_4}/bin PROPERTIES FIXTURES_REQUIRED v0_4)
 skv_test(cluster.Released integration COMMAND ${here}/released_test.sh ${bin})
+skv_test(cluster.UpgradeNeverFinalized integration TIMEOUT 600 ${with_0_4} COMMAND ${here}/never_finalized_test.sh ${bin})
 skv_test(cluster.UpgradeFinish full ${with_0_4} COMMAND ${here}/upgrade_test.sh ${bin})
 skv_test(lock.Released full ENV SHARDKV_OLD_BIN_DIR=${v0_4}/bin SHARDKV_LIBRARY=${build}/lib/libshardkv.so
     PYTHONPATH=${PROJECT_SOURCE_DIR}/client/python

@@ -48,11 +48,9 @@ tar xzf "$archive" -C "$work" --no-same-owner
 
 echo "== the node's directory"
 start_node
-json '{(g["state"], g["level"]) for g in o["groups"]} == {("kept", 10)}' "$ctl" upgrade status
+json 'all(g["state"] == "done" and g["level"] > 11 for g in o["groups"])' "$ctl" upgrade status
 check_rows expected.jsonl "in the node's directory"
-check_wide_keys 0 1499 1500 "before the upgrade is finished"
-json 'all(g["state"] == "done" and g["level"] > 10 for g in o["groups"])' "$ctl" upgrade finish --timeout=30s
-check_wide_keys 0 2999 3000 "after the upgrade"
+check_wide_keys 0 2999 3000 "in the node's directory"
 expect 0 "alice & orders" "$ctl" user list
 end data TERM
 rm -r "${work:?}/data"

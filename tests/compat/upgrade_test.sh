@@ -27,8 +27,7 @@ for i in 1 2 3; do replica "$old" $i; done
 until_true 30 "$old/shardctl" join "1=$group" || fail "the group does not join"
 until_true 30 "$old/shardctl" put first row || fail "the group does not serve"
 
-echo "== all are old, then one"
-expect 1 "runs an older version" "$ctl" upgrade finish
+echo "== one replica is old"
 end ctl TERM
 controller "$bin"
 renew 1
