@@ -16,7 +16,9 @@
 #include "proto/keys/key_sample.h"
 #include "shardkv/machine/checksum/kv_sums.h"
 
-/* A leader proposes a command only from the level (proto/node_level.h) of its section on. Every
+/* The sections name the level (proto/node_level.h) that introduced each command. A leader no longer
+ * proposes CONFIG, INSTALL, STEP or RECOVERED (legacy/kv_old_entries.c), and proposes a HAND_OVER other than
+ * HAND_OVER_LARGE only for an old destination (shardkv/move/legacy/). Every
  * replica applies all of them, because a log may hold entries of any release. No release writes
  * 0x51 or 0x88. Do not reuse them. */
 enum kv_command_kind {

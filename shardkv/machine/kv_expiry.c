@@ -155,7 +155,7 @@ static struct bytes former_value(struct kv_machine *machine, const struct kv_row
                                  struct bytes stored, uint8_t copy[KEY_EXPIRED_VALUE_BYTES])
 {
     if (!machine->keeps_changes || machine->stamp.time_us == 0) {
-        return BYTES_EMPTY; /* after a migration, a server of 0.3 would send it to every watcher */
+        return BYTES_EMPTY; /* entries below level 0.4 keep no former value */
     }
     const struct overlay_row *written = overlay_find(&machine->overlay, change->shard, change->key);
     struct data_row row = {0};

@@ -82,7 +82,7 @@ int kv__apply_fill(struct kv_machine *machine, const struct kv_command *command,
     kv__barriers_note_fill(machine, command->shard);
     kv__sample_fill(machine, command);
     kv__shard_touch(machine, command->shard);
-    if (command->row_count > FILL_BYTES_MAX) { /* no table has so many: kv_fill_make_floor */
+    if (command->row_count > FILL_BYTES_MAX) { /* a floor, below level 0.3: no table has so many */
         kv__floor_log_raise(command->shard, command->until, record->version);
     } else {
         metric_add(&fill_row_count, command->row_count);
@@ -212,42 +212,6 @@ int kv_fill_make(struct kv_machine *machine, const struct fill_rows *rows, struc
         error = make_command(machine, rows, command, version);
         kv__gate_leave(machine);
     }
-    return error;
-}
-
-/* store_next_row_fn. A table cannot be empty, so it repeats a row that every replica has. */
-static bool next_placeholder(void *context, struct store_row *out)
-{
-    bool *first = context;
-    bool more = *first;
-    *first = false;
-    *out = (struct store_row){.key = key_deletes_numbered(), .value = BYTES_EMPTY};
-    return more;
-}
-
-/* Every version that can apply a FILL adds row_count to the shard's version without counting the rows. */
-int kv_fill_make_floor(struct kv_machine *machine, uint32_t shard, uint64_t floor, struct buf *out)
-{
-    int error = kv__gate_enter(machine);
-    if (error != 0) {
-        return error;
-    }
-    struct kv_command command = {.kind = KV_COMMAND_FILL, .shard = shard};
-    kv__apply_lock(machine);
-    error = check_shard(machine, shard);
-    error = error == 0 && !machine->deletes_numbered ? ERR_BUSY : error;
-    if (error == 0) {
-        command.number = layout_number(machine, shard);
-        command.until = kv__shard(machine, shard)->version;
-        command.row_count = floor > command.until ? floor - command.until : 0;
-    }
-    kv__apply_unlock(machine);
-    if (error == 0) {
-        bool first = true;
-        kv_command_encode(&command, out);
-        error = machine->store.ops->table_make(machine->store.store, next_placeholder, &first, out);
-    }
-    kv__gate_leave(machine);
     return error;
 }
 

@@ -1,7 +1,6 @@
 /* Raises shards to a version floor (proto/version_floor.h) when history was discarded:
  *
- *   restore                 RAISE_VERSIONS, before the first restored row; below NODE_LEVEL_V0_3,
- *                           one FILL for each shard (kv_fill_make_floor)
+ *   restore                 RAISE_VERSIONS, before the first restored row
  *   recover                 RECOVERY_BEGIN (0.3.0: RECOVERED), appended to the surviving log
  *   a lost shard restarts   a config other than the first gives a shard that has no source
  *

@@ -203,11 +203,6 @@ void kv__publish(struct kv_machine *machine)
     table->deletes_numbered = machine->deletes_numbered;
     table->rows_end = machine->rows_end;
     table->keeps_changes = machine->keeps_changes;
-    for (uint32_t i = 0; i < table->shard_count && machine->txns.prepared_count > 0; i++) {
-        if (machine->shards[i].state == SHARD_PULLING) {
-            table->ttl_prepared_ms[i] = txn_table_ttl_prepared_ms(&machine->txns, i);
-        }
-    }
     pthread_mutex_lock(&machine->state_mutex);
     struct kv_table *old = machine->table;
     machine->table = table;

@@ -165,10 +165,6 @@ bool kv_machine_session_count(struct kv_machine *machine, uint64_t *count);
  * ERR_UNSUPPORTED: somebody needs to hear of each change. *version: the shard's, before its rows were looked at. */
 int kv_fill_make(struct kv_machine *machine, const struct fill_rows *rows, struct buf *command,
                  uint64_t *version) MUST_USE;
-/* Appends a command that raises the shard's version to `floor` and changes no key. It replaces
- * KV_COMMAND_RAISE_VERSIONS below NODE_LEVEL_V0_3. Errors and answers as above, except ERR_EXISTS. */
-int kv_fill_make_floor(struct kv_machine *machine, uint32_t shard, uint64_t floor,
-                       struct buf *out) MUST_USE;
 /* *same: from their first key to their last the store has these rows and no others, and none expires. */
 int kv_fill_compare(struct kv_machine *machine, const struct fill_rows *rows, bool *same) MUST_USE;
 
@@ -293,8 +289,7 @@ int kv_hold_version(struct kv_machine *machine, uint32_t shard, uint64_t moment,
                     uint64_t *version) MUST_USE;
 
 /* A pin is the holds of one entry that belong to a cluster snapshot. PIN, RENEW and UNPIN act on all
- * replicas. Below NODE_LEVEL_V0_3 the leader adopts a HOLD instead, and only its own holds are
- * renewed and released; those of the followers expire. */
+ * replicas. */
 struct kv_pin {
     uint64_t id; /* of the snapshot; not 0 */
     uint64_t moment;
@@ -302,7 +297,6 @@ struct kv_pin {
 };
 void kv_pin_adopt(struct kv_machine *machine, struct kv_pin pin);
 void kv_pin_renew(struct kv_machine *machine, uint64_t id, uint64_t time_ms);
-void kv_pin_release(struct kv_machine *machine, uint64_t id);
 
 /* ---- a shard that is copied while it is served (kv_live.c): any thread ---- */
 

@@ -312,9 +312,14 @@ struct kv_row_change {
     bool skips_log; /* the change log would evict it before its transaction ends */
 };
 /* The one place where an operation changes a row. Each change takes the next number of its shard, and gives it
- * back. The first release gave none to deletes (then: 0), and its replicas apply the same log: so deletes take
- * them from KV_COMMAND_NUMBER_DELETES on, which is written when all members can read it. */
+ * back. A log of 0.1.0 gives none to deletes (then: 0), so deletes take them from KV_COMMAND_NUMBER_DELETES on,
+ * which a group's first leader proposes. */
 uint64_t kv__change_row(struct kv_machine *machine, const struct kv_row_change *change);
+
+/* legacy/kv_old_entries.c */
+/* For a HAND_OVER of any kind but HAND_OVER_LARGE: the shard has contents that this kind excludes. */
+bool kv__old_hand_over_is_refused(const struct kv_machine *machine,
+                                  const struct kv_command *command);
 
 /* kv_expiry.c */
 /* All members can read rows with an end. */

@@ -30,7 +30,6 @@ struct kv_table *kv_table_create(uint64_t group_id, struct config_share *config,
         table->config_number = config_share_get(config)->number;
         table->shard_count = config_share_get(config)->shard_count;
         table->shards = mem_alloc(table->shard_count * sizeof(*table->shards));
-        table->ttl_prepared_ms = mem_calloc(table->shard_count, sizeof(*table->ttl_prepared_ms));
     }
     for (uint32_t i = 0; i < table->shard_count; i++) {
         shard_record_copy(&table->shards[i], &shards[i]);
@@ -69,7 +68,6 @@ void kv_table_unref(struct kv_table *table)
     }
     free(table->pending);
     free(table->shards);
-    free(table->ttl_prepared_ms);
     config_share_unref(table->config);
     free(counted(table));
 }

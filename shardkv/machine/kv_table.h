@@ -22,7 +22,6 @@ struct kv_table {
     /* The controllers' instance ID in the config that the recovery began with; 0: unknown. */
     uint64_t former_controllers;
     struct shard_record *shards;
-    uint64_t *ttl_prepared_ms; /* by shard: txn_table_ttl_prepared_ms if it is PULLING, else 0 */
     uint32_t pending_count;    /* by shard, then number */
     struct pending_drop *pending;
     struct scrub_state scrub;

@@ -37,9 +37,7 @@ static struct kv_command choose_command(struct clock_tick *tick, const struct kv
         const struct shard_record *record = &table->shards[tick->shard];
         if (shard_record_expires_rows(record)) {
             tick->checked_ms = now_ms;
-            return (struct kv_command){.kind = tick->may_prune ? KV_COMMAND_PRUNE_ENDS
-                                                               : KV_COMMAND_REMOVE_ENDED,
-                                       .shard = tick->shard};
+            return (struct kv_command){.kind = KV_COMMAND_PRUNE_ENDS, .shard = tick->shard};
         }
     }
     return (struct kv_command){.kind = KV_COMMAND_TIME};

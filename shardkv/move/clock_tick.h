@@ -16,7 +16,6 @@ enum { CLOCK_TICK_MIN_MS = 20, CLOCK_TICK_MAX_MS = 500, CLOCK_TICK_SHARE = 100 }
 
 /* Zeroed at first, and whenever the replica is not the leader. All times are log time. */
 struct clock_tick {
-    bool may_prune; /* set by the caller: every replica can read KV_COMMAND_PRUNE_ENDS */
     bool leads;
     uint64_t leader_since_ms;
     uint64_t proposed_ms; /* the last tick */

@@ -209,11 +209,8 @@ int move__propose_hand_over(struct move_call *call, const struct kv_live_state *
                             move_proposed_fn done)
 {
     return move__propose(call,
-                         state->large_txns ? KV_COMMAND_HAND_OVER_LARGE
-                         : state->requests ? KV_COMMAND_HAND_OVER_REQUESTS
-                         : state->parts    ? KV_COMMAND_HAND_OVER_PARTS
-                         : state->rows_end ? KV_COMMAND_HAND_OVER_ENDS
-                                           : KV_COMMAND_HAND_OVER,
+                         move__is_old_destination(&call->request) ? move__old_hand_over_kind(state)
+                                                                  : KV_COMMAND_HAND_OVER_LARGE,
                          done);
 }
 
@@ -221,27 +218,6 @@ void move__set_delay(const struct move_call *call, enum msg_delay delay, bool ho
 {
     kv_service_set_delay(call->service->options.status, call->request.shard,
                          call->request.config_number, delay, holds);
-}
-
-bool move__cannot_read(struct move_call *call, const struct kv_live_state *state)
-{
-    const struct msg_peer_move_request *request = &call->request;
-    if ((!state->rows_end || request->rows_end) && (!state->parts || request->parts) &&
-        (!state->requests || request->requests) && (!state->large_txns || request->large_txns)) {
-        move__set_delay(call, MSG_DELAY_UPGRADE, false);
-        return false;
-    }
-    move__set_delay(call, MSG_DELAY_UPGRADE, true);
-    log_event(LOG_WARN, "move.waits_for_upgrade",
-              "shard=%u config=%" PRIu64 " to=%" PRIu64
-              " text=\"%s, and a replica of that group is too old to read them\"",
-              (unsigned)request->shard, request->config_number, request->to_group,
-              state->rows_end && !request->rows_end ? "the shard has keys with a TTL"
-              : state->parts && !request->parts     ? "the shard has cross-shard transactions"
-              : state->large_txns                   ? "the shard has large transactions"
-                                                    : "the shard has request IDs");
-    move__finish(call, ERR_BUSY, NULL);
-    return true;
 }
 
 /* ---- Open ---- */
@@ -275,7 +251,7 @@ static void open_read(struct move_call *call)
     }
 }
 
-/* After NOTE, or HAND_OVER for one that can only copy what is frozen. */
+/* After NOTE, or HAND_OVER for a group of 0.4.0 at the level of 0.1.0, which copies only a frozen shard. */
 static void open_begun(struct move_call *call, int error)
 {
     if (error != 0) {

@@ -71,8 +71,6 @@ int move__propose_hand_over(struct move_call *call, const struct kv_live_state *
                             move_proposed_fn done) MUST_USE;
 /* For people, through Status: what the destination hears only as 'busy'. */
 void move__set_delay(const struct move_call *call, enum msg_delay delay, bool holds);
-/* True when it cannot: then this has answered, and taken the call. */
-bool move__cannot_read(struct move_call *call, const struct kv_live_state *state) MUST_USE;
 /* Answers with rows; takes nothing. */
 void move__reply_read(struct move_service *service, struct rpc_call *call,
                       struct msg_peer_read_response *response);
@@ -96,5 +94,11 @@ enum move_marked move__count_marked(struct move_service *service,
                       struct blob *owner);
 METHODS_MOVE(MOVE_HANDLER)
 #undef MOVE_HANDLER
+
+/* legacy/old_destination.c */
+bool move__is_old_destination(const struct msg_peer_move_request *request);
+enum kv_command_kind move__old_hand_over_kind(const struct kv_live_state *state);
+/* True if the destination cannot read the shard. This has then answered, and taken the call. */
+bool move__cannot_read(struct move_call *call, const struct kv_live_state *state) MUST_USE;
 
 #endif

@@ -7,8 +7,7 @@
  *
  * Each command names the shard and the config number, so late and duplicate ones have no effect.
  * A group applies config N+1 once its shards have settled under N. It waits for outgoing shards
- * only if N+1 returns them. A request without `ahead` changes the owner before the copy. So does
- * a group that is too old to copy first. A 0.1.0 destination copies only a frozen shard.
+ * only if N+1 returns them. A request without `ahead` changes the owner before the copy.
  *
  * Each config names the group that has each shard's data, even if that group has left. If the
  * last group leaves, its shards stay frozen there. The destination takes the source's addresses
@@ -155,7 +154,7 @@ static void run_numbers(struct mover *mover, struct task *task)
 {
     if (!mover->table->deletes_numbered) {
         mover__propose(mover, task, &(struct kv_command){.kind = KV_COMMAND_NUMBER_DELETES});
-    } else if (mover->level >= NODE_LEVEL_V0_2 && !mover->table->rows_end) {
+    } else if (!mover->table->rows_end) {
         mover__propose(mover, task, &(struct kv_command){.kind = KV_COMMAND_TIME});
     } else {
         mover__task_end(task);
@@ -248,13 +247,7 @@ static void begin_attempt(struct task *task, uint64_t generation)
     task->last_round_bytes = 0;
     task->requests_until = 0;
     task->requests_round = 0;
-    task->ttl_prepared_ms = 0;
     task->generation = generation;
-}
-
-static enum kv_command_kind step_kind(const struct mover *mover)
-{
-    return mover->level >= NODE_LEVEL_V0_2 ? KV_COMMAND_SHORT_STEP : KV_COMMAND_STEP;
 }
 
 static void continue_pull(struct mover *mover, struct task *task, enum mover_verb verb,
@@ -276,11 +269,7 @@ static void continue_pull(struct mover *mover, struct task *task, enum mover_ver
     if (action == NULL) {
         return;
     }
-    action->live = mover->level >= NODE_LEVEL_V0_2;
     action->rows_end = mover->table->rows_end;
-    action->parts = mover->level >= NODE_LEVEL_V0_2;
-    action->requests = mover->level >= NODE_LEVEL_V0_3;
-    action->large_txns = mover->level >= NODE_LEVEL_V0_4;
     action->after_change = record->noted_to;
     action->brakes = task->brakes;
     task->after_change = record->noted_to;
@@ -306,7 +295,7 @@ static void run_pull(struct mover *mover, struct task *task, uint64_t now_ns)
     if (record->clearing) {
         mover__propose(mover, task,
                        &(struct kv_command){
-                           .kind = step_kind(mover), .shard = task->shard, .number = task->number});
+                           .kind = KV_COMMAND_SHORT_STEP, .shard = task->shard, .number = task->number});
         return;
     }
     if (mover__restart_after_ingest(mover, task)) {
@@ -340,10 +329,6 @@ static void run_pull(struct mover *mover, struct task *task, uint64_t now_ns)
     }
     bool begun = record->live || record->complete || record->last_row != NULL;
     begun = begun || !task->opened || !task->live;
-    if (!begun && task->from_change != 0 && mover->level < NODE_LEVEL_V0_2) {
-        mover__task_back_off(mover, task, now_ns); /* not all replicas can read PULL_BEHIND */
-        return;
-    }
     if (!begun) {
         mover__propose(mover, task,
                        &(struct kv_command){.kind = task->from_change != 0 ? KV_COMMAND_PULL_BEHIND
@@ -367,15 +352,14 @@ static bool has_leftovers(const struct shard_record *record)
 
 static bool may_forget(const struct mover *mover, uint32_t shard)
 {
-    return mover->forgettable.until != 0 && mover->forgettable.shard == shard &&
-           mover->level >= NODE_LEVEL_V0_2;
+    return mover->forgettable.until != 0 && mover->forgettable.shard == shard;
 }
 
 static void run_step(struct mover *mover, struct task *task, uint64_t now_ns)
 {
     const struct shard_record *record = &mover->table->shards[task->shard];
     struct kv_command command = {
-        .kind = step_kind(mover), .shard = task->shard, .number = task->number};
+        .kind = KV_COMMAND_SHORT_STEP, .shard = task->shard, .number = task->number};
     bool wanted = mover__wants_back(mover, task->shard);
     bool forgets = may_forget(mover, task->shard);
     if (record->number != task->number || (!has_leftovers(record) && !wanted && !forgets)) {
@@ -651,9 +635,8 @@ static void find_work(struct mover *mover, uint64_t now_ns)
         (void)mover__task_begin(mover, TASK_INHERIT, 0, 0, 0);
         (void)mover__task_begin(mover, TASK_SWEEP, 0, 0, 0); /* neither task ever ends */
     }
-    bool unnumbered = mover->level >= NODE_LEVEL_V0_2 && !table->deletes_numbered;
-    bool endless = mover->level >= NODE_LEVEL_V0_2 && !table->rows_end;
-    if ((unnumbered || endless) && mover__count_tasks(mover, TASK_NUMBERS) == 0) {
+    if ((!table->deletes_numbered || !table->rows_end) &&
+        mover__count_tasks(mover, TASK_NUMBERS) == 0) {
         (void)mover__task_begin(mover, TASK_NUMBERS, 0, 0, 0);
     }
     if (next_end_ns(mover, now_ns) <= now_ns && mover__count_tasks(mover, TASK_ENDED) == 0) {

@@ -132,11 +132,7 @@ struct mover_action {
     struct buf after_row;  /* READ, READ_LIVE: given */
     uint64_t after_change; /* CHANGES, HISTORY */
     bool brakes;           /* CHANGES, HISTORY: the source is to throttle writes to the shard */
-    bool live;             /* OPEN: we can copy what is served on */
-    bool rows_end;         /* we can take keys that expire, */
-    bool parts;            /* and parts of transactions over several shards */
-    bool requests;         /* and request records */
-    bool large_txns;       /* and large transactions */
+    bool rows_end;         /* we can take keys that expire */
     uint32_t bytes_max;
     uint64_t timeout_ns;
 };
@@ -157,7 +153,7 @@ struct mover_reply {
     uint64_t to_change; /* CHANGES. OPEN: behind which one they begin for a new copy */
     bool frozen;
     bool strained;      /* programs wait for the source longer than usual */
-    uint64_t write_bytes_per_s; /* of the source's clients; 0 from a 0.2.0 source */
+    uint64_t write_bytes_per_s; /* of the source's clients */
     uint64_t row_count; /* TOTALS */
     uint64_t row_bytes;
     uint64_t checksum;
@@ -174,8 +170,8 @@ void mover_destroy(struct mover *mover);
 void mover_set_leader(struct mover *mover, bool leader);
 void mover_set_table(struct mover *mover,
                      struct kv_table *table); /* takes a reference of its own */
-/* Which group this is (node_foundation; 0: not known yet), and what all its members can read
- * (node_members_level). */
+/* Which group this is (node_foundation; 0: not known yet), and its level (node_members_level),
+ * which it reports to the controllers. */
 void mover_set_group(struct mover *mover, uint64_t foundation, uint32_t level);
 /* Unix time, for the version floor of shards that restart empty. */
 void mover_set_clock(struct mover *mover, uint64_t clock_us);

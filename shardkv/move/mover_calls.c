@@ -2,7 +2,6 @@
  * which the next one is asked for while the one before it gets into the log. */
 #include "base/assert.h"
 #include "base/metrics.h"
-#include "shardkv/machine/migration/kv_move_clock.h"
 #include "shardkv/move/mover_internal.h"
 
 #include <stdio.h>
@@ -170,10 +169,6 @@ void mover__take_piece(struct mover *mover, struct task *task, struct bytes rows
     if (requests && rows.size == 0) {
         return;
     }
-    struct buf scratch = {0};
-    if (mover->level < NODE_LEVEL_V0_3) {
-        rows = kv_move_clock_add(mover->table, task->shard, &task->ttl_prepared_ms, rows, &scratch);
-    }
     const struct kv_command chunk = {
         .kind = KV_COMMAND_CHUNK,
         .shard = task->shard,
@@ -190,7 +185,6 @@ void mover__take_piece(struct mover *mover, struct task *task, struct bytes rows
         mover__ask_ahead(mover, task, task->verb, last_row, now_ns);
     }
     mover__propose(mover, task, &chunk)->ingest = ingest;
-    buf_deinit(&scratch);
     task->piece_id = task->waiting_id;
     if (!end && !ingest) {
         mover__ask_ahead(mover, task, task->verb, last_row, now_ns);

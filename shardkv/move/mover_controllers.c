@@ -117,7 +117,7 @@ static bool has_our_shards(const struct kv_table *table, const struct config *co
 bool mover__is_lost(const struct mover *mover, uint32_t shard)
 {
     const struct kv_table *table = mover->table;
-    if (mover->level < NODE_LEVEL_V0_2 || mover->latest <= table->config_number) {
+    if (mover->latest <= table->config_number) {
         return false;
     }
     const struct config *newest = config_share_get(mover->newest);
@@ -196,14 +196,11 @@ void mover__fetch_config(struct mover *mover, struct task *task, uint64_t number
 {
     struct mover_action *action = mover__action_add(mover, task, MOVER_FETCH_CONFIG);
     action->number = number;
-    if (mover->level >= NODE_LEVEL_V0_4) {
-        bool reports = mover->foundation != 0 && mover->newest != NULL &&
-                       !mover__is_of_others(mover) &&
-                       !mover__has_namesake(mover, config_share_get(mover->newest));
-        action->from_group = mover->options.group_id;
-        action->from_instance_id = mover->foundation;
-        action->applied = reports ? mover->table->config_number : 0;
-    }
+    bool reports = mover->foundation != 0 && mover->newest != NULL && !mover__is_of_others(mover) &&
+                   !mover__has_namesake(mover, config_share_get(mover->newest));
+    action->from_group = mover->options.group_id;
+    action->from_instance_id = mover->foundation;
+    action->applied = reports ? mover->table->config_number : 0;
 }
 
 bool mover__suspects_revert(struct mover *mover, struct task *task, const struct config *config)

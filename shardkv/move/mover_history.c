@@ -5,11 +5,9 @@
  *
  * The copy catches up in rounds, each up to the change that was the source's newest at its start. The history has every
  * write, so it can outrun the copy while few rows change. A round that is no smaller than the previous one shows that,
- * and the next Changes reply escalates the migration (is_near). A 0.3 source reports no newest change, and has one round.
+ * and the next Changes reply escalates the migration (is_near).
  *
- * The copy continues after the last change that this replica has imported, so a new leader repeats nothing.
- *
- * Until an upgrade from 0.2 is finalized, watchers must read older changes at the source. */
+ * The copy continues after the last change that this replica has imported, so a new leader repeats nothing. */
 #include "shardkv/move/mover_internal.h"
 
 /* Starts the next round if this one is complete. False: this one has become as large as the previous one. */
@@ -33,16 +31,8 @@ bool mover__copy_history(struct mover *mover, struct task *task, enum mover_verb
     history->final = next == MOVER_TOTALS;
     bool due = history->final ? task->totals.here && task->totals.has_history
                               : next == MOVER_CHANGES && history->due && task->times.frozen_ns == 0;
-    if (!due || mover->options.imported == NULL || mover->level < NODE_LEVEL_V0_2) {
+    if (!due || mover->options.imported == NULL) {
         return false;
-    }
-    if (mover->level < NODE_LEVEL_V0_3) {
-        /* Not every replica can import history. Watchers read it at the source, and continue here without a gap. */
-        if (history->final) {
-            history->completes = true;
-            mover__propose(mover, task, &(struct kv_command){.kind = KV_COMMAND_KEEP, .number = 1});
-        }
-        return history->final;
     }
     uint64_t imported = mover->options.imported(mover->options.context, task->shard);
     if (!history->final && !is_catching_up(history, imported)) {

@@ -33,8 +33,8 @@ static bool has_group_limit(const struct mover *mover, const struct task *task)
 bool mover__ingests(const struct mover *mover, const struct task *task, uint64_t bytes)
 {
     return bytes > mover->options.sst_chunk_bytes / SMALL_CHUNK_DIVISOR &&
-           mover->level >= NODE_LEVEL_V0_3 && !mover->ingest.disabled &&
-           mover__is_at_full_speed(mover) && !has_group_limit(mover, task);
+           !mover->ingest.disabled && mover__is_at_full_speed(mover) &&
+           !has_group_limit(mover, task);
 }
 
 void mover__size_chunk(const struct mover *mover, const struct task *task,

@@ -122,7 +122,6 @@ struct task {
     uint64_t round_bytes;
     uint64_t last_round_bytes;
     uint64_t bytes_before_round; /* of the copy */
-    uint64_t ttl_prepared_ms; /* PULL: the state of kv_move_clock_add */
     struct piece_ahead ahead;
     struct totals_ahead totals;
     struct history_copy history;
@@ -276,7 +275,7 @@ void mover__history_replied(struct mover *mover, struct task *task, const struct
 void mover__history_proposed(struct task *task, bool applied);
 
 /* mover_controllers.c */
-/* From NODE_LEVEL_V0_4 on, the answer may be a later config. */
+/* The answer may be a later config. */
 void mover__fetch_config(struct mover *mover, struct task *task, uint64_t number);
 /* After mover__follows has refused: proposes a recovery if the group has lost part of its log. */
 bool mover__suspects_revert(struct mover *mover, struct task *task, const struct config *config);

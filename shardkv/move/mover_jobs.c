@@ -34,7 +34,7 @@ bool mover__may_go_on(const struct mover *mover)
     if (kv_table_is_settled(table)) {
         return true;
     }
-    if (mover->level < NODE_LEVEL_V0_2 || mover->newest == NULL) {
+    if (mover->newest == NULL) {
         return false;
     }
     if (mover->latest == table->config_number + 1) {
@@ -213,7 +213,7 @@ void mover__dropped(struct mover *mover, const struct task *task, uint64_t waite
 bool mover__tell_moved(struct mover *mover, struct task *task)
 {
     const struct waited *waited = waited_of(mover, task);
-    if (task->told || waited == NULL || mover->level < NODE_LEVEL_V0_2) {
+    if (task->told || waited == NULL) {
         return false;
     }
     struct mover_action *action = mover__action_add(mover, task, MOVER_TELL_MOVED);
@@ -223,7 +223,7 @@ bool mover__tell_moved(struct mover *mover, struct task *task)
     return true;
 }
 
-/* Nothing depends on it, so nobody waits for controllers that are away or older. */
+/* Nothing depends on it, so nobody waits for controllers that are away. */
 static void moved_told(struct mover *mover, struct task *task, int error, uint64_t now_ns)
 {
     if (error != 0 && task->failures < TELL_MOVED_TRIES) {
@@ -277,7 +277,7 @@ void mover__find_backs(struct mover *mover, uint64_t now_ns)
 {
     bool trusts_configs =
         mover->table->is_recovering ? mover->recovery.trusts_configs : !mover__is_of_others(mover);
-    if (mover->level < NODE_LEVEL_V0_2 || mover->newest == NULL || !trusts_configs ||
+    if (mover->newest == NULL || !trusts_configs ||
         mover__has_namesake(mover, config_share_get(mover->newest))) {
         return;
     }

@@ -69,13 +69,10 @@ static bool find_news(const struct mover *mover, struct config_group *out)
         /* Else another group is meant, and nothing of ours is news. */
         return listed->foundation == 0 || mover__descends_from(mover, listed);
     }
-    if (listed != NULL && mover->level >= NODE_LEVEL_V0_2 &&
-        listed->level < CONFIG_GROUP_LEVEL_JOBS) {
+    /* Live migrations and ordered prefixes depend on the level that the controllers list. */
+    if (listed != NULL && listed->level < mover->level &&
+        listed->level < (listed->departed ? CONFIG_GROUP_LEVEL_JOBS : NODE_LEVEL_V0_4)) {
         return true;
-    }
-    if (listed != NULL && !listed->departed && mover->level >= NODE_LEVEL_V0_4 &&
-        listed->level < NODE_LEVEL_V0_4) {
-        return true; /* ordered prefixes need it */
     }
     /* Controllers that were founded anew, and have no config yet, are not to begin with one that knows
      * nothing but us. */

@@ -6,7 +6,6 @@
 #include "base/log.h"
 #include "base/metrics.h"
 #include "base/mutant.h"
-#include "shardkv/machine/migration/kv_move_clock.h"
 #include "shardkv/machine/ranges/range_config.h"
 #include "shardkv/move/mover_internal.h"
 
@@ -80,11 +79,10 @@ static int propose_config(struct mover *mover, struct task *task, struct bytes b
         config_encode(config, &taken);
         mover__propose(mover, task,
                        &(struct kv_command){
-                           .kind = config->number > task->number     ? KV_COMMAND_CONFIG_SKIP
-                                   : mover->level >= NODE_LEVEL_V0_2 ? KV_COMMAND_CONFIG_ON
-                                                                     : KV_COMMAND_CONFIG,
+                           .kind = config->number > task->number ? KV_COMMAND_CONFIG_SKIP
+                                                                 : KV_COMMAND_CONFIG_ON,
                            .number = mover->latest > task->number ? mover->latest : task->number,
-                           .clock_us = mover->level >= NODE_LEVEL_V0_3 ? mover->clock_us : 0,
+                           .clock_us = mover->clock_us,
                            .config = buf_view(&taken)});
         buf_deinit(&taken);
     }
@@ -312,8 +310,7 @@ static void plan_requests(const struct mover *mover, struct task *task,
 {
     uint64_t copied = mover->table->shards[task->shard].requests.last;
     uint64_t last = request_row_number(reply->last_row);
-    if (!task->near || reply->frozen || mover->level < NODE_LEVEL_V0_3 ||
-        last <= copied + NEAR_REQUESTS) {
+    if (!task->near || reply->frozen || last <= copied + NEAR_REQUESTS) {
         return;
     }
     if (task->requests_round == 0 || last - copied < task->requests_round / 2) {
@@ -406,27 +403,22 @@ static void install(struct mover *mover, struct task *task, struct totals_ahead 
 {
     task->times.totals_ns = task->times.frozen_ns != 0 ? now_ns : 0;
     task->waited_from_ns = totals.waited_from_ns;
-    if (!mover->table->scrub.samples_enabled) { /* a replica may not be able to read one yet */
+    if (!mover->table->scrub.samples_enabled) { /* SAMPLE_ENABLE is not applied yet */
         totals.sample = (struct key_sample){0};
     }
-    /* At any level: the upgrade may have been finalized since the last chunk. */
-    struct kv_sums sums = {
-        .rows = totals.row_count, .bytes = totals.row_bytes, .checksum = totals.checksum};
-    sums = kv_move_clock_totals(mover->table, task->shard, sums);
-    mover__propose(
-        mover, task,
-        &(struct kv_command){
-            .kind = mover->level >= NODE_LEVEL_V0_3 ? KV_COMMAND_INSTALL_CLOCK : KV_COMMAND_INSTALL,
-            .has_clock = totals.has_clock,
-            .clock_offset_ms = totals.clock_offset_ms,
-            .shard = task->shard,
-            .number = task->number,
-            .generation = task->generation,
-            .row_count = sums.rows,
-            .row_bytes = sums.bytes,
-            .checksum = sums.checksum,
-            .sample = totals.sample,
-        });
+    mover__propose(mover, task,
+                   &(struct kv_command){
+                       .kind = KV_COMMAND_INSTALL_CLOCK,
+                       .has_clock = totals.has_clock,
+                       .clock_offset_ms = totals.clock_offset_ms,
+                       .shard = task->shard,
+                       .number = task->number,
+                       .generation = task->generation,
+                       .row_count = totals.row_count,
+                       .row_bytes = totals.row_bytes,
+                       .checksum = totals.checksum,
+                       .sample = totals.sample,
+                   });
 }
 
 bool mover__install(struct mover *mover, struct task *task, uint64_t now_ns)
@@ -547,14 +539,14 @@ void mover_replied(struct mover *mover, uint64_t id, const struct mover_reply *r
                       (unsigned)task->shard, task->number, task->source, err_name(reply->error));
         }
         if (reply->error == ERR_NOT_FOUND && task->kind == TASK_PULL &&
-            task->number < KV_JOB_NAMES && mover->level >= NODE_LEVEL_V0_2) {
+            task->number < KV_JOB_NAMES) {
             /* It went on without us: it took the shard back, and what we have of it is worth nothing. */
             mover__propose(mover, task,
                            &(struct kv_command){.kind = KV_COMMAND_GIVE_UP,
                                                 .shard = task->shard,
                                                 .number = task->number});
         }
-    } else if (reply->error == ERR_SEQUENCE_STALE && mover->level >= NODE_LEVEL_V0_2) {
+    } else if (reply->error == ERR_SEQUENCE_STALE) {
         mover__propose(mover, task,
                        &(struct kv_command){.kind = KV_COMMAND_PULL_ANEW,
                                             .shard = task->shard,

@@ -416,11 +416,11 @@ static const char *encode_call(const struct mover_runtime *runtime,
         .config_number = action->number,
         .from_group = action->from_group,
         .to_group = action->to_group,
-        .live = action->live,
+        .live = true,
         .rows_end = action->rows_end,
-        .parts = action->parts,
-        .requests = action->requests,
-        .large_txns = action->large_txns,
+        .parts = true,
+        .requests = true,
+        .large_txns = true,
     };
     struct msg_peer_read_request read = {.move = move,
                                          .after_row = buf_view(&action->after_row),
@@ -658,7 +658,6 @@ static uint64_t tick_clock(struct mover_runtime *runtime, uint64_t now_ns)
         return now_ns + NS_PER_S; /* the remaining disk space is for deletes */
     }
     struct kv_command command;
-    runtime->tick.may_prune = node_members_level(runtime->node) >= NODE_LEVEL_V0_3;
     struct kv_table *table = kv_machine_table(runtime->machine);
     uint64_t wait_ms = clock_tick_next(&runtime->tick, table, node_log_time(runtime->node),
                                        kv_machine_applied_time_ms(runtime->machine), &command);

@@ -393,8 +393,7 @@ uint64_t service__user_of(const struct kv_service *service, const struct rpc_cal
 static bool takes_user(const struct kv_service *service, const struct rpc_caller *caller,
                        const struct op *op, struct txn_part *part)
 {
-    if (op->kind != OP_TXN_PART || txn_part_of(op, part) != 0 || part->verb == TXN_RESOLVE ||
-        service__check_level(service, NODE_LEVEL_V0_4) != 0) {
+    if (op->kind != OP_TXN_PART || txn_part_of(op, part) != 0 || part->verb == TXN_RESOLVE) {
         return false;
     }
     /* Servers and administrators end the transactions of the user that they name, or of any. */

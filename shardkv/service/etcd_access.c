@@ -13,9 +13,10 @@ static int check_replica(const struct kv_service *service)
     node_status(service->options.node, status);
     bool is_leader = status->role == NODE_LEADER;
     free(status);
-    return !is_leader                      ? ERR_NOT_LEADER
-           : service->options.auth == NULL ? ERR_UNSUPPORTED
-                                           : service__check_level(service, NODE_LEVEL_V0_4);
+    if (!is_leader) {
+        return ERR_NOT_LEADER;
+    }
+    return service->options.auth == NULL ? ERR_UNSUPPORTED : 0;
 }
 
 static void handle_etcd_access(void *context, struct rpc_call *call, struct bytes bytes,

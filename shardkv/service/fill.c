@@ -227,15 +227,6 @@ static int check_floor(const struct fill *fill, bool *reached)
     return error;
 }
 
-static void finish_floor(struct fill *fill, int error)
-{
-    bool in_use = error == ERR_UNSUPPORTED || error == ERR_VERSION_MISMATCH;
-    finish(fill, error,
-           in_use ? "the shard is in use, and the group's upgrade is not finalized; run 'shardctl "
-                    "upgrade finish'"
-                  : NULL);
-}
-
 static void floor_applied(void *context, int error, struct raft_position position,
                           struct bytes result)
 {
@@ -244,7 +235,7 @@ static void floor_applied(void *context, int error, struct raft_position positio
     bool reached = false;
     error = error != 0 ? error : kv_command_result(result);
     error = error != 0 ? error : check_floor(fill, &reached);
-    finish_floor(fill, error == 0 && !reached ? ERR_SHARD_MOVING : error);
+    finish(fill, error == 0 && !reached ? ERR_SHARD_MOVING : error, NULL);
 }
 
 static bool floor_job(void *context, bool stopping)
@@ -261,20 +252,10 @@ static bool floor_job(void *context, bool stopping)
     uint64_t floor = fill->request.version_floor;
     uint64_t clock_us = options->clock != NULL ? clock_wall_ns(options->clock) / NS_PER_US : 0;
     floor = version_clock_is_plausible(clock_us) && clock_us > floor ? clock_us : floor;
-    struct buf command = {0};
-    if (service__check_level(fill->service, NODE_LEVEL_V0_3) == 0) {
-        kv_command_encode(&(struct kv_command){.kind = KV_COMMAND_RAISE_VERSIONS, .number = floor},
-                          &command);
-    } else {
-        error = kv_fill_make_floor(options->machine, fill->request.shard, floor, &command);
-    }
-    struct blob *blob = blob_take_buf(&command);
-    if (error == 0) {
-        error = node_propose(options->node, blob_view(blob), blob, floor_applied, fill);
-    }
-    blob_unref(blob);
+    const struct kv_command command = {.kind = KV_COMMAND_RAISE_VERSIONS, .number = floor};
+    error = service__propose(fill->service, &command, floor_applied, fill);
     if (error != 0) {
-        finish_floor(fill, error);
+        finish(fill, error, NULL);
     }
     return true;
 }
@@ -291,10 +272,6 @@ static int begin_floor(struct fill *fill, const char **why)
     if (!node_is_leader(service->options.node)) {
         return ERR_NOT_LEADER;
     }
-    if (service__check_level(service, NODE_LEVEL_V0_2) != 0) {
-        *why = "the group's upgrade is not finalized; run 'shardctl upgrade finish'";
-        return ERR_UNSUPPORTED;
-    }
     return worker_add_for(service->options.worker, fill->memory.account, floor_job, fill);
 }
 
@@ -304,10 +281,6 @@ static int check_group(struct kv_service *service, const char **why)
 {
     if (!node_is_leader(service->options.node)) {
         return ERR_NOT_LEADER;
-    }
-    if (service__check_level(service, NODE_LEVEL_V0_2) != 0) {
-        *why = "the group's upgrade is not finished: put the rows one by one";
-        return ERR_UNSUPPORTED;
     }
     if (quota_gate_is_on(service->quotas) || auth_audits_writes(service->options.auth)) {
         *why = "there are quotas, or writes are audited: put the rows one by one";

@@ -90,11 +90,6 @@ static int begin(struct hold *hold, const struct msg_hold_request *request, cons
     if (!node_is_leader(node)) {
         return ERR_NOT_LEADER;
     }
-    if (service__check_level(hold->service, NODE_LEVEL_V0_2) != 0) {
-        *text = "the group cannot pin a snapshot before its upgrade is finished: upgrade all "
-                "servers, then run `shardctl upgrade finish`";
-        return ERR_UNSUPPORTED;
-    }
     int error = check_map(hold, request->header.map_version, text);
     if (error != 0) {
         return error;

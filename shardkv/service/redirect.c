@@ -2,13 +2,19 @@
 
 #include "proto/methods.h"
 #include "proto/ranges/route_update.h"
+#include "proto/transaction.h"
 #include "server/auth/auth.h"
 #include "server/auth/caller_view.h"
-#include "shardkv/service/ranges/old_clients.h"
 
 const char service_ordered_keys_text[] =
     "the request includes keys of an ordered prefix, which this client cannot route: upgrade the "
     "client to 0.4 or later, or use the KeyValue service";
+
+bool result_has_ordered_key(const struct op_result *result)
+{
+    return result->error == ERR_UNSUPPORTED &&
+           (result->version == RESULT_ORDERED_KEY || result->version == RESULT_ORDERED_STEP);
+}
 
 static struct msg_route *add_route(struct msg_batch_response *response)
 {
@@ -84,12 +90,37 @@ static void encode_update(struct auth *auth, const struct answered_batch *batch,
     map_view_deinit(&view);
 }
 
+/* For a client that knows only hash shards. `response` then borrows from the empty `results`. */
+static void refuse_ordered_keys(const struct answered_batch *batch,
+                                struct msg_batch_response *response, struct buf *results)
+{
+    struct block_reader block;
+    struct reader reader;
+    uint32_t count = 0;
+    if (block_open(batch->block, &block) != 0 ||
+        results_open(response->results, &reader, &count) != 0) {
+        return;
+    }
+    struct op op;
+    struct op_result result;
+    int refusal = batch->instance_id != 0 ? ERR_DENIED : ERR_UNSUPPORTED;
+    results_put_count(results, count);
+    while (block_next(&block, &op) == 0 && results_next(&reader, op.kind, &result) == 0) {
+        if (result_has_ordered_key(&result)) {
+            result = (struct op_result){.error = refusal};
+            msg_response_header_set(&response->header, 0, service_ordered_keys_text);
+        }
+        results_put(results, op.kind, &result);
+    }
+    response->results = buf_view(results);
+}
+
 void service__add_update(struct kv_service *service, const struct kv_table *table,
                          const struct answered_batch *batch, struct msg_batch_response *response,
                          struct buf *storage)
 {
     if (batch->map_version == 0) {
-        old_client_explain_batch(batch, response, storage);
+        refuse_ordered_keys(batch, response, storage);
         return;
     }
     struct config_share *newest = service__newest_config(service, table);

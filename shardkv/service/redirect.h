@@ -6,6 +6,8 @@
 
 /* Explains a refusal to a client that knows only hash shards. */
 extern const char service_ordered_keys_text[];
+/* Whether a hash shard has refused the operation because of an ordered key. */
+bool result_has_ordered_key(const struct op_result *result);
 
 struct answered_batch {
     const struct rpc_caller *caller;
@@ -13,8 +15,7 @@ struct answered_batch {
     uint64_t map_view;    /* likewise */
     uint64_t instance_id; /* that it named */
     struct bytes block;
-    atomic_bool *has_refused_ordered; /* on its stream */
-    bool is_flagged;                  /* with KV_RESULT_REFUSED */
+    bool is_flagged; /* with KV_RESULT_REFUSED */
 };
 /* Adds routes for the operations that `response->results` refuse. Returns whether the client needs
  * a newer map. */

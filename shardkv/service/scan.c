@@ -13,7 +13,7 @@
  *
  * Pieces of one moment that is held (kv_hold.c) need none of that. */
 #include "shardkv/machine/read/kv_scan.h"
-#include "shardkv/service/ranges/old_clients.h"
+#include "shardkv/service/redirect.h"
 #include "shardkv/service/scan_bundle.h"
 #include "shardkv/service/service_internal.h"
 #include "shardkv/store/store_failure.h"
@@ -93,7 +93,7 @@ static void finish(struct scan *scan, int error, struct msg_scan_response *respo
         response->ranged = true;
         scan_bundle_answer(scan->bundle, scan->part, error == 0 ? response : NULL);
     } else if (error == ERR_UNSUPPORTED) {
-        error = old_client_scan_error(&scan->request);
+        error = scan->request.bytes_max == 0 && scan->request.moment == 0 ? error : ERR_DENIED;
         answer(scan->service, scan->call, scan->request.shard, error, service_ordered_keys_text,
                response);
     } else {

@@ -37,7 +37,6 @@ struct batch_stream {
     struct kv_service *service;
     struct rpc_stream *stream; /* one reference */
     atomic_uint references;    /* the stream's events, and every block under way */
-    atomic_bool has_refused_ordered;
     pthread_mutex_t mutex;     /* guards the rest */
     uint32_t blocks;
     size_t bytes;
@@ -253,7 +252,6 @@ static void call_finish(struct block_call *call, int error, struct bytes answer)
                                          call->map_view,
                                          call->instance_id,
                                          call->block,
-                                         &call->stream->has_refused_ordered,
                                          (flags & KV_RESULT_REFUSED) != 0};
     struct buf update = {0};
     bool needs_map = error == 0 ? service__add_routes(service, table, &batch, response)
@@ -531,7 +529,6 @@ static int stream_opened(void *context, struct rpc_stream *handle)
     stream->service = context;
     stream->stream = rpc_stream_ref(handle);
     atomic_init(&stream->references, 1);
-    atomic_init(&stream->has_refused_ordered, false);
     pthread_mutex_init(&stream->mutex, NULL);
     stream->waiting_end = &stream->waiting;
     rpc_stream_set_user(handle, stream);

@@ -1,6 +1,6 @@
 /* Kv's unary methods, one for each row of proto/operations.h. Each call is a block of one operation
  * and goes the way of all blocks. */
-#include "shardkv/service/ranges/old_clients.h"
+#include "shardkv/service/redirect.h"
 #include "shardkv/service/service_internal.h"
 #include "shardkv/store/store_failure.h"
 

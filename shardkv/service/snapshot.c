@@ -63,11 +63,6 @@ static void finish(struct snapshot_call *call, int error, const char *text)
     free(call);
 }
 
-static bool replicates_pins(const struct snapshot_call *call)
-{
-    return service__check_level(call->service, NODE_LEVEL_V0_3) == 0;
-}
-
 static uint64_t user_of(const struct snapshot_call *call)
 {
     return service__user_of(call->service, rpc_call_caller(call->call));
@@ -191,7 +186,6 @@ static void finish_validation(struct snapshot_call *call, int error, uint64_t in
         error = kv_barrier_validate(machine, &call->request, &call->response, &call->values);
         error = error == ERR_INVALID ? error : store_failure_stop(error, "snapshot");
         if (call->request.pin) {
-            kv_pin_adopt(machine, (struct kv_pin){call->request.id, index, call->user});
             take_pinned_versions(call, index);
         }
     }
@@ -231,21 +225,19 @@ static void validated(void *context, int error, struct raft_position position, s
     finish_validation(call, error, position.index);
 }
 
-/* PIN and RENEW close the barrier (kv_barrier.h); the others are for older replicas. */
+/* PIN and RENEW close the barrier (kv_barrier.h). */
 static struct kv_command validation_entry(const struct snapshot_call *call)
 {
     const struct msg_snapshot_request *request = &call->request;
     const struct msg_numbers *shards = &request->shards;
     if (request->pin) {
-        return (struct kv_command){.kind = replicates_pins(call) ? KV_COMMAND_PIN : KV_COMMAND_HOLD,
+        return (struct kv_command){.kind = KV_COMMAND_PIN,
                                    .shard = (uint32_t)shards->items[0],
                                    .number = shards->items[shards->count - 1] + 1,
                                    .generation = request->id,
                                    .user = call->user};
     }
-    return replicates_pins(call)
-               ? (struct kv_command){.kind = KV_COMMAND_RENEW, .generation = request->id}
-               : (struct kv_command){.kind = KV_COMMAND_TIME};
+    return (struct kv_command){.kind = KV_COMMAND_RENEW, .generation = request->id};
 }
 
 static int validate(struct snapshot_call *call)
@@ -265,9 +257,7 @@ static int validate(struct snapshot_call *call)
     const struct kv_command entry = validation_entry(call);
     struct kv_service *service = call->service; /* the callback frees `call` */
     int error = service__propose(service, &entry, validated, call);
-    if (entry.kind == KV_COMMAND_PIN || entry.kind == KV_COMMAND_RENEW) {
-        deferral_end(service->deferral, entry.generation);
-    }
+    deferral_end(service->deferral, entry.generation);
     return error;
 }
 
@@ -286,17 +276,8 @@ static int change_pin(struct snapshot_call *call, enum kv_command_kind kind)
     struct kv_service *service = call->service;
     uint64_t id = call->request.id;
     remove_barrier(call); /* UNPIN also ends an attempt whose VALIDATE was lost */
-    if (replicates_pins(call)) {
-        return service__propose(service, &(struct kv_command){.kind = kind, .generation = id},
-                                pin_changed, call);
-    }
-    if (kind == KV_COMMAND_RENEW) {
-        kv_pin_renew(service->options.machine, id, node_log_time(service->options.node));
-    } else {
-        kv_pin_release(service->options.machine, id);
-    }
-    finish(call, 0, NULL);
-    return 0;
+    return service__propose(service, &(struct kv_command){.kind = kind, .generation = id},
+                            pin_changed, call);
 }
 
 /* ---- ADD_KEYS and READ ---- */
@@ -304,9 +285,6 @@ static int change_pin(struct snapshot_call *call, enum kv_command_kind kind)
 static int add_keys(struct snapshot_call *call)
 {
     const struct kv_service_options *options = &call->service->options;
-    if (!replicates_pins(call)) {
-        return ERR_UNSUPPORTED;
-    }
     int error = kv_barrier_add_keys(options->machine, &call->request, barrier_call(call),
                                     &call->response.conflict);
     if (error == 0) {
@@ -357,15 +335,7 @@ static int check_request(const struct snapshot_call *call, const char **text)
     if (call->request.step == SNAPSHOT_READ) {
         return 0; /* any replica that has the view may answer */
     }
-    if (!node_is_leader(call->service->options.node)) {
-        return ERR_NOT_LEADER;
-    }
-    if (service__check_level(call->service, NODE_LEVEL_V0_2) != 0) {
-        *text = "the group cannot take a snapshot before its upgrade is finished: start all "
-                "servers with this version, then run `shardctl upgrade finish`";
-        return ERR_UNSUPPORTED;
-    }
-    return 0;
+    return node_is_leader(call->service->options.node) ? 0 : ERR_NOT_LEADER;
 }
 
 /* Charges the request's memory, and counts it against the rate limit. */

@@ -127,7 +127,7 @@ DOORS = {
                       "space/size_estimate.h", "memory/memory_governor.h"},
     "shardkv/machine": {"kv_machine.h", "kv_command.h", "watch/change_log.h", "read/kv_barrier.h", "read/kv_view.h", "checksum/kv_sample.h",
                         "migration/config_skip.h", "watch/kv_markers.h",
-                        "migration/kv_ingest.h", "migration/kv_move_clock.h", "expiry_index.h", "transaction/kv_renewals.h",
+                        "migration/kv_ingest.h", "expiry_index.h", "transaction/kv_renewals.h",
                         "transaction/kv_txn_ranges.h", "ranges/range_config.h", "ranges/kv_fence.h", "ranges/tombstones.h",
                         "read/kv_group_scan.h", "read/kv_scan.h", "read/kv_row_size.h", "read/kv_sizes.h", "checksum/kv_hash.h", "count/kv_count.h"},
     "shardkv/service": {"service.h", "checksum/comparison.h", "checksum/scrubber.h", "migration/strain.h", "space/reclaimer.h"},

@@ -4,7 +4,7 @@
  *   ABSENT   -> SERVING, PULLING   config_gain
  *   FROZEN   -> SERVING            config_gain: ours again, and nobody had it meanwhile
  *   SERVING  -> SERVING, leaving   config_lose: served until its new owner has a copy (kv_live.c)
- *   SERVING  -> FROZEN             config_lose: by the rules of the first release, or nobody owns it
+ *   SERVING  -> FROZEN             config_lose: in a CONFIG entry of 0.1.0, or nobody owns it
  *   FROZEN   -> FROZEN             config_lose: had no owner, now has; the fence is the new config
  *   PULLING  -> ABSENT             config_lose: it was given up
  *   FROZEN   -> DROPPING           kv__apply_drop

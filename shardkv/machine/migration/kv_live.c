@@ -199,14 +199,8 @@ int kv__apply_hand_over(struct kv_machine *machine, const struct kv_command *com
         *answer = ERR_INVALID; /* copied ahead: no config has given it away */
         return 0;
     }
-    bool large_read = command->kind == KV_COMMAND_HAND_OVER_LARGE;
-    bool requests_read = large_read || command->kind == KV_COMMAND_HAND_OVER_REQUESTS;
-    bool parts_read = requests_read || command->kind == KV_COMMAND_HAND_OVER_PARTS;
-    bool ends_read = parts_read || command->kind == KV_COMMAND_HAND_OVER_ENDS;
-    if ((record->first_end_ms != 0 && !ends_read) ||
-        (shard_record_has_requests(record) && !requests_read) ||
-        (txn_table_has_large(&machine->txns, command->shard) && !large_read) ||
-        (txn_table_has(&machine->txns, command->shard) && !parts_read)) {
+    if (command->kind != KV_COMMAND_HAND_OVER_LARGE &&
+        kv__old_hand_over_is_refused(machine, command)) {
         *answer = ERR_BUSY; /* nobody would serve it until the destination can read it */
         return 0;
     }

@@ -306,11 +306,3 @@ void kv__pin_drop(struct kv_machine *machine, uint64_t id)
         drop_moment(machine, moment);
     }
 }
-
-void kv_pin_release(struct kv_machine *machine, uint64_t id)
-{
-    if (kv__gate_enter(machine) == 0) { /* else the store is replaced, and no hold survives that */
-        kv__pin_drop(machine, id);
-        kv__gate_leave(machine);
-    }
-}

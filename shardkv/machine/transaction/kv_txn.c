@@ -7,7 +7,7 @@
  *
  * Judging *resolves* each increment and TXN_PUT_KEEP_TTL into a put of the final value. If the key keeps a TTL, the step
  * becomes a TXN_PUT_KEEP_TTL with the remaining time; otherwise a TXN_PUT or TXN_PUT_TTL. A prepared transaction stores
- * resolved steps, so that it can migrate to a group of version 0.2 (txn_row_downgrade). */
+ * resolved steps, which a migration needs (txn_row_downgrade). */
 #include "shardkv/machine/kv_machine_internal.h"
 
 #include "base/codec.h"
@@ -515,8 +515,7 @@ static struct txn_run *run_create(struct kv_machine *machine)
     return run;
 }
 
-/* Older replicas reject the newer steps. All replicas must do so unless the operation has an option,
- * which a leader accepts only after the upgrade. */
+/* An entry without the option, or of a lower level, replays as the release that wrote it rejected the step. */
 static int read_steps(struct txn_run *run, struct bytes steps, uint64_t options)
 {
     int error = txn_read(steps, run->steps, &run->count);

@@ -167,19 +167,6 @@ static uint64_t ttl_prepared_ms(const struct txn_entry *entry)
     return 0;
 }
 
-uint64_t txn_row_ttl_prepared_ms(struct bytes store_key, struct bytes value)
-{
-    struct txn_entry entry;
-    struct bytes packed;
-    if (read_row(store_key, value, &entry, &packed) != 0 || entry.role != TXN_ROLE_PREPARED ||
-        open_packed(&entry, packed) != 0) {
-        return 0;
-    }
-    uint64_t time_ms = ttl_prepared_ms(&entry);
-    free(entry.steps);
-    return time_ms;
-}
-
 uint64_t txn_table_ttl_prepared_ms(const struct txn_table *table, uint32_t shard)
 {
     uint64_t latest_ms = 0;

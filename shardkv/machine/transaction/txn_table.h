@@ -98,12 +98,10 @@ void txn_table_deinit(struct txn_table *table);
 void txn_entry_encode(const struct txn_entry *entry, struct buf *out);
 /* Whether this can be such a row. */
 bool txn_row_is_valid(struct bytes store_key, struct bytes value);
-/* Appends the row in a form that version 0.2 can read, for a migration. A step that keeps a TTL sets
- * the TTL that remained at the PREPARE, so the key expires later by the time that it was locked. */
+/* Appends the row as a migration sends and checksums it, which must be the same on replicas of 0.4.0. A step
+ * that keeps a TTL sets the TTL that remained at the PREPARE, so the key expires later by the time that it was locked. */
 int txn_row_downgrade(struct bytes store_key, struct bytes value, struct buf *out) MUST_USE;
-/* The shard time of the row's PREPARE if that transaction writes a TTL; 0 for any other row. */
-uint64_t txn_row_ttl_prepared_ms(struct bytes store_key, struct bytes value);
-/* The latest such time in a shard. */
+/* The shard time of the latest PREPARE whose transaction writes a TTL; 0: there is none. */
 uint64_t txn_table_ttl_prepared_ms(const struct txn_table *table, uint32_t shard);
 /* Adds what the row says; `since_ms` 0: as it says. ERR_CORRUPT. A second row of the same key takes the place of the
  * first. */

@@ -185,17 +185,7 @@ enum sums_verdict group_sums_judge(const struct group_sums *group)
     if (find_confirming(group) != 0) {
         return SUMS_CONFIRMED;
     }
-    uint32_t older = 0;
-    uint32_t heard = 0; /* of the others: who can count, or will be able to */
-    for (uint32_t i = 1; i < group->count; i++) {
-        const struct replica_sums *other = &group->replicas[i];
-        older += other->answered && other->error == ERR_UNSUPPORTED;
-        heard += has_sums(other) || other->error == ERR_BUSY || other->error == ERR_CONFIG_BEHIND;
-    }
-    if (!group_sums_complete(group)) {
-        return SUMS_WAIT;
-    }
-    return older > 0 && heard == 0 ? SUMS_CONFIRMED : SUMS_OPEN;
+    return group_sums_complete(group) ? SUMS_OPEN : SUMS_WAIT;
 }
 
 bool group_sums_lost(const struct group_sums *group)

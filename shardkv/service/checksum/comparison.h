@@ -16,8 +16,7 @@ struct replica_sums {
     uint64_t id;
     bool voter;
     bool answered; /* `error`, and `sums` when that is 0, are known */
-    int error;     /* BUSY: still counting; CONFIG_BEHIND: not there yet; UNSUPPORTED: an older
-                      version, which does not count */
+    int error;     /* BUSY: still counting; CONFIG_BEHIND: not there yet */
     struct kv_sums sums;
     struct key_sample sample; /* with the sums: kv_sample_check or kv_sample_of_frozen */
 };
@@ -45,8 +44,7 @@ enum sums_verdict {
     SUMS_REFUTED,   /* the majority has other rows, and no sample mismatch: this disk is wrong */
     SUMS_OPEN,      /* everybody has answered, and nobody confirms it: ask again later */
 };
-/* Whether the first replica's own sums may be acted upon. A group whose other replicas are all of an
- * older version, which does not count, is believed as it was by that version. */
+/* Whether the first replica's own sums may be acted upon. */
 enum sums_verdict group_sums_judge(const struct group_sums *group);
 /* Of one that is OPEN: nobody is still counting, and somebody has lost what was to be counted. */
 bool group_sums_lost(const struct group_sums *group);

@@ -8,11 +8,11 @@ static bool has_sums(const struct replica_sums *replica)
     return replica->answered && replica->error == 0;
 }
 
-/* A mark that is gone does not come back, and an older version will not learn to count. */
+/* A mark that is gone does not come back. */
 static bool is_away(const struct replica_sums *replica)
 {
     return !has_sums(replica) && replica->error != ERR_NOT_FOUND &&
-           replica->error != ERR_UNSUPPORTED && replica->error != ERR_CONFIG_BEHIND &&
+           replica->error != ERR_CONFIG_BEHIND &&
            replica->error != ERR_BUSY;
 }
 

@@ -23,7 +23,6 @@ enum { SLICES_A_SECOND = 16, SLICE_BYTES_MIN = 64 * 1024 };
 #define PATIENCE_NS   (600 * NS_PER_S)  /* who is late or away may come back */
 #define COUNT_WAIT_NS (30 * NS_PER_S)   /* for one answer, which needs no work */
 #define RECHECK_NS    (60 * NS_PER_S)   /* whether who differed was healed */
-#define VERSION_NS    NS_PER_S          /* whether all members run this version */
 #define FIRST_NS      (3600 * NS_PER_S) /* after a start */
 #define COPY_PAUSE_MS                                                                              \
     (3600 * 1000ull) /* after a round, before one for a member that was sent everything */
@@ -114,11 +113,6 @@ static uint64_t count(struct scrubber *scrubber, uint64_t now_ns)
 }
 
 /* ---- leading ------------------------------------------------------------------------------------ */
-
-bool scrub_is_possible(struct node *node)
-{
-    return node_members_level(node) >= NODE_LEVEL_V0_2;
-}
 
 static void proposed(void *context, int error, struct raft_position position, struct bytes result)
 {
@@ -375,13 +369,10 @@ static uint64_t lead(struct scrubber *scrubber, uint64_t now_ns)
     if (now_ns < scrubber->act_from_ns) {
         return scrubber->act_from_ns;
     }
-    if (!scrub_is_possible(scrubber->options.node)) {
-        return now_ns + VERSION_NS;
-    }
     struct kv_table *table = kv_machine_table(scrubber->options.machine);
     const struct scrub_state *state = &table->scrub;
     uint64_t due = UINT64_MAX;
-    if (!state->samples_enabled && node_members_level(scrubber->options.node) >= NODE_LEVEL_V0_3) {
+    if (!state->samples_enabled) {
         propose(scrubber, &(struct kv_command){.kind = KV_COMMAND_SAMPLE_ENABLE}, now_ns);
     } else if (state->mark_index != 0) {
         settle_mark(scrubber, state, now_ns);
@@ -398,9 +389,6 @@ static uint64_t lead(struct scrubber *scrubber, uint64_t now_ns)
         if (state->difference_count > 0 && scrubber->recheck_from_ns < due) {
             due = scrubber->recheck_from_ns;
         }
-    }
-    if (!state->samples_enabled && now_ns + VERSION_NS < due) {
-        due = now_ns + VERSION_NS; /* nothing reports a change of the cluster version */
     }
     kv_table_unref(table);
     return scrubber->act_from_ns > now_ns && scrubber->act_from_ns < due ? scrubber->act_from_ns

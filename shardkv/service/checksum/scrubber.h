@@ -41,8 +41,6 @@ void scrubber_wake(struct scrubber *scrubber);
 /* A member was sent the whole state. The same. */
 void scrubber_copy_sent(struct scrubber *scrubber);
 
-/* Every member knows the scrub's commands: before, they must not get into the log. */
-bool scrub_is_possible(struct node *node);
 /* The command that begins a round. ERR_EXISTS: one is running; ERR_NOT_FOUND: the group has no shards. */
 int scrub_begin(const struct kv_table *table, uint64_t now_unix_ms,
                 struct kv_command *out) MUST_USE;

@@ -61,11 +61,6 @@ static int scrub_start(struct kv_service *service, struct rpc_call *call, const 
     if (!node_is_leader(options->node)) {
         return ERR_NOT_LEADER;
     }
-    if (!scrub_is_possible(options->node)) {
-        *text = "the group cannot compare its rows before its upgrade is finished: upgrade all "
-                "servers, then run `shardctl upgrade finish`";
-        return ERR_UNSUPPORTED;
-    }
     struct kv_command command;
     struct kv_table *table = kv_machine_table(options->machine);
     uint64_t unix_ms = options->clock == NULL ? 0 : clock_wall_ns(options->clock) / NS_PER_MS;
@@ -78,14 +73,10 @@ static int scrub_start(struct kv_service *service, struct rpc_call *call, const 
     return service__propose(service, &command, scrub_marked, call);
 }
 
-static int accept_loss(struct kv_service *service, struct rpc_call *call, const char **text)
+static int accept_loss(struct kv_service *service, struct rpc_call *call)
 {
     if (!node_is_leader(service->options.node)) {
         return ERR_NOT_LEADER;
-    }
-    if (service__check_level(service, NODE_LEVEL_V0_3) != 0) {
-        *text = "the group has no key samples before 'shardctl upgrade finish'";
-        return ERR_UNSUPPORTED;
     }
     return service__propose(service, &(struct kv_command){.kind = KV_COMMAND_SAMPLE_RESET}, scrub_marked,
                    call);
@@ -101,7 +92,7 @@ static void handle_scrub(void *context, struct rpc_call *call, struct bytes requ
     int error = msg_scrub_request_decode(request, &message);
     error = error != 0 ? error : service__check_cluster(service, message.cluster_id);
     if (error == 0) {
-        error = message.accept_loss ? accept_loss(service, call, &text)
+        error = message.accept_loss ? accept_loss(service, call)
                                     : scrub_start(service, call, &text);
     }
     if (error != 0) { /* else scrub_marked answers */

@@ -30,9 +30,7 @@ static int begin_check(struct kv_service *service, struct rpc_call *call)
     const struct kv_command command = {.kind = KV_COMMAND_RECOVERY_BEGIN,
                                        .number =
                                            clock != NULL ? clock_wall_ns(clock) / NS_PER_US : 0};
-    return service__check_level(service, NODE_LEVEL_V0_4) != 0
-               ? ERR_UNSUPPORTED
-               : service__propose(service, &command, applied, call);
+    return service__propose(service, &command, applied, call);
 }
 
 static void handle_reclaim(void *context, struct rpc_call *call, struct bytes request,

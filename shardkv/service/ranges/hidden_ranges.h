@@ -7,7 +7,7 @@
 struct kv_table;
 
 /* The last config before any unfinished migration of a range; else the applied one. The group thus
- * appears to lag, and `leave --wait` of a shardctl before 0.4 waits for the ranges too. */
+ * appears to lag, so such a caller cannot take a group for drained while its ranges still migrate. */
 uint64_t hidden_ranges_config_number(const struct kv_table *table);
 
 #endif

@@ -4,7 +4,6 @@
 
 #include "base/clock.h"
 #include "base/threads/thread.h"
-#include "proto/node_level.h"
 #include "shardkv/store/store_failure.h"
 
 enum {
@@ -111,7 +110,6 @@ static void end_round(struct expiry_sweep *sweep)
 static bool step(struct expiry_sweep *sweep)
 {
     if (queue_is_closed(sweep->stop) || !node_is_leader(sweep->node) ||
-        node_members_level(sweep->node) < NODE_LEVEL_V0_3 ||
         (sweep->search.next.size == 0 && !find_shard(sweep)) || search_and_drop(sweep) != 0) {
         end_round(sweep);
         return false;

@@ -1,5 +1,5 @@
 /* The leader's background search for stale expiry index entries (machine/expiry_index.h). On other
- * replicas, and before the cluster version is 0.3, the search does nothing. One thread. */
+ * replicas, the search does nothing. One thread. */
 #ifndef SHARDKV_SERVICE_SPACE_EXPIRY_SWEEP_H
 #define SHARDKV_SERVICE_SPACE_EXPIRY_SWEEP_H
 

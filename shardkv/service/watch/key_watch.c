@@ -196,7 +196,6 @@ static void watcher_close(struct key_watch *hub, struct watcher *watcher)
     buf_deinit(&watcher->out);
     free(watcher->ids);
     map_view_deinit(&watcher->view);
-    free(watcher->reported_losses);
     rpc_stream_unref(watcher->stream);
     free(watcher);
 }

@@ -47,11 +47,6 @@ struct watcher {
     struct watcher *found; /* of those the present change is for */
     bool wants_value;      /* one of `ids` does */
 
-    /* For watch_old_clients.c: */
-    bool names_instance;      /* the client has version 0.3 or later */
-    uint8_t *reported_losses; /* a bitmap, or NULL */
-    uint64_t losses_expire_ms;
-
     /* The last change that was authorized for a filtered watch: */
     bool may_read;
     uint32_t checked_shard;
@@ -175,11 +170,9 @@ void watch__note_live(struct key_watch *hub, const struct watch *watch,
                       const struct kv_table *table);
 /* To the live watches, which have every change from before `table`. */
 void watch__announce_prefixes(struct key_watch *hub, const struct kv_table *table);
-
-/* ---- watch_old_clients.c ---- */
 /* True: it has ended the watch, whose client would miss the ordered keys of `map`. */
-bool watch__refuse_old_client(struct key_watch *hub, struct watch *watch,
-                              const struct kv_table *table, const struct shard_map *map);
+bool watch__refuse_hash_only(struct key_watch *hub, struct watch *watch,
+                             const struct kv_table *table, const struct shard_map *map);
 
 /* ---- watch_tell.c ---- */
 /* Where the shard's changes stand at `at`; `newest`: its version just now. */

@@ -17,7 +17,7 @@ static int read_clock(struct kv_service *service, struct msg_clock_response *out
     int error = 0;
     if (status->role != NODE_LEADER) {
         error = ERR_NOT_LEADER;
-    } else if (status->raft.membership.level < NODE_LEVEL_V0_4 || clock == NULL) {
+    } else if (clock == NULL) {
         error = ERR_UNSUPPORTED;
     } else {
         out->stamp.term = status->raft.term;

@@ -151,7 +151,6 @@ void watch__ask(struct key_watch *hub, struct watcher *watcher,
     if (watcher->watches == NULL) {
         watch__refresh_view(hub, watcher);
     }
-    watcher->names_instance = request->instance_id != 0;
     watch->next_of_watcher = watcher->watches;
     watch->link_of_watcher = &watcher->watches;
     if (watch->next_of_watcher != NULL) {
@@ -214,7 +213,7 @@ static void begin(struct key_watch *hub, struct watch *watch, const struct kv_ta
             watch__refuse(hub, watch, table, served->error, NULL);
             return;
         }
-    } else if (watch__refuse_old_client(hub, watch, table, served->map)) {
+    } else if (watch__refuse_hash_only(hub, watch, table, served->map)) {
         return;
     } else if (watch__is_fenced(watch, served->map)) {
         watch__refuse(hub, watch, table, ERR_SHARD_MOVING, NULL);
@@ -316,11 +315,6 @@ void watch__begin_asked(struct key_watch *hub)
     bool free = take_read(hub, table);
     if (hub->asked == NULL || !free || atomic_load(&hub->proposing)) {
         /* later */
-    } else if (node_members_level(hub->options.node) < NODE_LEVEL_V0_2) {
-        refuse_all(
-            hub, &hub->asked, table, ERR_UNSUPPORTED,
-            "not all replicas of the group support watches yet: upgrade all servers, then run "
-            "`shardctl upgrade finish`");
     } else if (!table->deletes_numbered) {
         refuse_all(hub, &hub->asked, table, ERR_CONFIG_BEHIND,
                    "the group is still initializing, try again");

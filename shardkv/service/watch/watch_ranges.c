@@ -15,6 +15,21 @@ bool watch__wants_marker(const struct watch *watch, const struct kept_change *ch
             watch_scope_overlaps(scope_of(watch), kept_change_marker(change).keys));
 }
 
+bool watch__refuse_hash_only(struct key_watch *hub, struct watch *watch,
+                             const struct kv_table *table, const struct shard_map *map)
+{
+    if (watch->follows_ranges || (!shard_map_is_range(map, watch->shard) &&
+                                  watch_scope_prefix_version(scope_of(watch), map) == 0)) {
+        return false;
+    }
+    watch__refuse(hub, watch, table, ERR_DENIED,
+                  watch->what == WATCH_TAG
+                      ? "keys of an ordered prefix can have this tag; watch a prefix instead, or "
+                        "upgrade the client to 0.4 or later"
+                      : "the watch overlaps an ordered prefix; upgrade the client to 0.4 or later");
+    return true;
+}
+
 bool watch__is_fenced(const struct watch *watch, const struct shard_map *map)
 {
     return !watch->resume && !shard_map_is_range(map, watch->shard) &&
@@ -50,7 +65,7 @@ static void announce(struct key_watch *hub, struct watch *watch, const struct kv
     }
     uint64_t told = hub->told[watch->shard].number;
     watch->after = told > watch->after ? told : watch->after;
-    if (!watch__refuse_old_client(hub, watch, table, table->map)) {
+    if (!watch__refuse_hash_only(hub, watch, table, table->map)) {
         struct msg_watch_keys_response response = {.after = watch->after};
         struct buf storage = {0};
         watch__describe_shard(watch, table->map, watch->after, &response, &storage);

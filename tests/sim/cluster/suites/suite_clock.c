@@ -10,19 +10,6 @@
 
 enum { LONG_TTL_MS = 3600 * 1000, LATE_MS_MAX = 1000, ROUNDS = 20 };
 
-/* Caps the cluster version that leaders see, as before `shardctl upgrade finish`. */
-static uint32_t level_max = NODE_LEVEL_NEWEST;
-
-/* NOLINTBEGIN(bugprone-reserved-identifier): the linker's --wrap option dictates these names. */
-uint32_t __real_node_members_level(struct node *node);
-uint32_t __wrap_node_members_level(struct node *node);
-/* NOLINTEND(bugprone-reserved-identifier) */
-uint32_t __wrap_node_members_level(struct node *node)
-{
-    uint32_t level = __real_node_members_level(node);
-    return level < level_max ? level : level_max;
-}
-
 static int64_t ttl_of(struct clerk *clerk, const char *key)
 {
     struct skv_result result;
@@ -320,21 +307,12 @@ static void prepared_transaction_migrates(void)
     shard_test_close(test);
 }
 
-static void prepared_transaction_migrates_before_upgrade(void)
+static void prepared_transaction_outlives_failover(void)
 {
-    level_max = NODE_LEVEL_V0_2;
-    prepared_transaction_migrates();
-    level_max = NODE_LEVEL_NEWEST;
-}
-
-static void prepared_transaction_outlives_failover_before_upgrade(void)
-{
-    level_max = NODE_LEVEL_V0_2;
     struct shard_test *test = open_with_a_younger_group();
     move_and_wait(test, 0, 102);
     migrate_prepared(test, 100, 1, move_with_failover);
     shard_test_close(test);
-    level_max = NODE_LEVEL_NEWEST;
 }
 
 struct suite_list suite_clock(void)
@@ -346,10 +324,8 @@ struct suite_list suite_clock(void)
         {.name = "sim.TicksStopWithTheLastTtl", .run = ticks_stop_with_the_last_ttl},
         {.name = "sim.TtlRunsWhileFrozen", .run = ttl_runs_while_frozen},
         {.name = "sim.PreparedTransactionMigrates", .run = prepared_transaction_migrates},
-        {.name = "sim.PreparedTransactionMigratesBeforeUpgrade",
-         .run = prepared_transaction_migrates_before_upgrade},
-        {.name = "sim.PreparedTransactionOutlivesFailoverBeforeUpgrade",
-         .run = prepared_transaction_outlives_failover_before_upgrade},
+        {.name = "sim.PreparedTransactionOutlivesFailover",
+         .run = prepared_transaction_outlives_failover},
     };
     return (struct suite_list){tests, sizeof(tests) / sizeof(tests[0])};
 }

@@ -24,7 +24,7 @@
  *   the source frees its disk space
  *                         jobs.SourceGetsItsDiskBack
  *   a migration begun by 0.1.0 finishes
- *                         cluster.ReleasedAmidMoves */
+ *                         cluster.UpgradeNeverFinalized */
 #include "shardkv/machine/kv_machine.h"
 #include "sim/cluster/suites/job_test.h"
 #include "sim/cluster/sometimes.h"

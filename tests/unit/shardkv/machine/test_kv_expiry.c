@@ -537,9 +537,7 @@ static void test_kv_driver_removes_keys_when_their_time_is_over(void **state)
     assert_int_equal(kv_single_run(single, &(struct kv_command){.kind = KV_COMMAND_NUMBER_DELETES}),
                      0);
     mover_set_leader(mover, true);
-    mover_set_group(mover, 0xf1, NODE_LEVEL_V0_1);
-    assert_false(proposes(mover, single, now_ms(single) * NS_PER_MS, &command, &id));
-    mover_set_group(mover, 0xf1, NODE_LEVEL_V0_2); /* every member can read of it: once */
+    mover_set_group(mover, 0xf1, NODE_LEVEL_NEWEST);
     assert_true(proposes(mover, single, now_ms(single) * NS_PER_MS, &command, &id));
     assert_int_equal(command.kind, KV_COMMAND_TIME);
     assert_int_equal(kv_single_run(single, &command), 0);

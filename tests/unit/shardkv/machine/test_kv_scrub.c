@@ -284,8 +284,8 @@ static void test_kv_scrub_judgement_survives_encoding(void **state)
 
 /* ---- what the answers come to ---- */
 
-/* As in test_comparison.c: the same letter, the same rows; !: away; <: late; +: still counting; -: lost the mark; o:
- * an older version. Replicas are 1, 2, ... */
+/* As in test_comparison.c: the same letter, the same rows; !: away; <: late; +: still counting; -: lost the mark.
+ * Replicas are 1, 2, ... */
 static enum scrub_verdict judge_of(const char *letters, const struct scrub_state *state,
                                    struct scrub_patience patience, struct kv_judgement *out)
 {
@@ -297,7 +297,6 @@ static enum scrub_verdict judge_of(const char *letters, const struct scrub_state
                          : *at == '<' ? ERR_CONFIG_BEHIND
                          : *at == '+' ? ERR_BUSY
                          : *at == '-' ? ERR_NOT_FOUND
-                         : *at == 'o' ? ERR_UNSUPPORTED
                                       : 0;
         replica->sums.checksum = replica->error == 0 ? (uint64_t)*at : 0;
         group.voter_count++;
@@ -331,7 +330,6 @@ static void test_kv_scrub_only_a_majority_stops_one(void **state)
     expect("AB", &clean, 0, 2);
     expect("A", &clean, 0, 0);
     expect("AABCA", &clean, 3, 2); /* one at a time */
-    expect("Aoo", &clean, 0, 0);
 }
 
 static void test_kv_scrub_nobody_stops_while_another_is_healed(void **state)

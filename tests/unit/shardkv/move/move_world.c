@@ -148,7 +148,7 @@ void new_leader(struct world *world, uint32_t group)
     options.context = g;
     mover_destroy(g->mover);
     g->mover = mover_create(&options);
-    mover_set_group(g->mover, 0, g->level);
+    mover_set_group(g->mover, 0, NODE_LEVEL_NEWEST);
     g->epoch++;
     g->leader_replica = (uint32_t)rng_between(&world->rng, 1, 2);
     mover_set_leader(g->mover, true);
@@ -160,8 +160,28 @@ static bool is_current(const struct world *world, const struct event *event)
     return world->groups[event->group].epoch == event->epoch;
 }
 
+/* Turns a proposal into the entry that 0.1.0 logged for it. The shards then pass through that release's
+ * states, and the mover must finish what it finds after the upgrade. */
+static void log_as_first_release(struct buf *payload)
+{
+    struct kv_command command;
+    assert_int_equal(kv_command_decode(buf_view(payload), &command), 0);
+    command.clock_us = 0;
+    command.kind = command.kind == KV_COMMAND_CONFIG_ON       ? KV_COMMAND_CONFIG
+                   : command.kind == KV_COMMAND_SHORT_STEP    ? KV_COMMAND_STEP
+                   : command.kind == KV_COMMAND_INSTALL_CLOCK ? KV_COMMAND_INSTALL
+                                                              : command.kind;
+    struct buf old = {0};
+    kv_command_encode(&command, &old);
+    buf_deinit(payload);
+    *payload = old;
+}
+
 static void on_command(struct world *world, struct event *event)
 {
+    if (world->groups[event->group].level == NODE_LEVEL_V0_1) {
+        log_as_first_release(&event->action.payload);
+    }
     if (event->epoch < world->groups[event->group].recovered_epoch) {
         return;
     }
@@ -216,15 +236,15 @@ static int serve_live(struct world *world, uint32_t source, const struct mover_a
     struct kv_live_state state =
         kv_live_state(machine, action->shard, action->number, action->to_group);
     struct kv_live_changes changes = {0};
-    enum kv_command_kind hand_over =
-        action->large_txns ? KV_COMMAND_HAND_OVER_LARGE : KV_COMMAND_HAND_OVER;
+    bool is_old = world->groups[action->to_group - 1].level == NODE_LEVEL_V0_1;
+    enum kv_command_kind hand_over = is_old ? KV_COMMAND_HAND_OVER : KV_COMMAND_HAND_OVER_LARGE;
     int error = kv_live_check(machine, action->shard, action->number, action->to_group);
     if (error != 0) {
         return error;
     }
     switch (action->verb) {
     case MOVER_OPEN:
-        reply->live = state.leaving && action->live && !fault(world, 5);
+        reply->live = state.leaving && !is_old && !fault(world, 5);
         if (state.leaving && !reply->live && state.noted_from == 0) {
             return log_verb(world, source, action, hand_over);
         }
@@ -315,7 +335,7 @@ void upgrade(struct world *world, uint32_t group)
         world->seen->in_state[table->shards[s].state]++;
     }
     kv_table_unref(table);
-    g->level = NODE_LEVEL_V0_2;
+    g->level = NODE_LEVEL_NEWEST;
 }
 
 static int serve_drop(struct world *world, uint32_t source, const struct mover_action *action)
@@ -475,7 +495,7 @@ static bool all_read_jobs(const struct world *world)
 {
     bool all = true;
     for (uint32_t g = 0; g < GROUPS; g++) {
-        all = all && world->groups[g].level >= NODE_LEVEL_V0_2;
+        all = all && world->groups[g].level != NODE_LEVEL_V0_1;
     }
     return all;
 }

@@ -62,7 +62,7 @@ struct group {
     bool is_down;             /* it neither acts nor answers */
     uint32_t recovered_epoch; /* commands of earlier drivers went to the discarded log */
     uint32_t leader_replica;  /* 1 or 2: which of its addresses answers */
-    uint32_t level;           /* what its members read; 0: as the first release */
+    uint32_t level;           /* 0: it logs the entries of 0.1.0 */
 };
 
 struct client {

@@ -13,7 +13,7 @@ struct world *open_without_clients(uint64_t seed, struct seen *seen)
         world->clients[c].acknowledged = APPENDS_MAX;
     }
     for (uint32_t g = 0; g < GROUPS; g++) {
-        world->groups[g].level = NODE_LEVEL_V0_2;
+        world->groups[g].level = NODE_LEVEL_NEWEST;
         kv_single_open(&world->groups[g].single, g + 1);
         new_leader(world, g);
     }

@@ -152,7 +152,7 @@ static uint32_t chunk_bytes(const struct mover *mover)
     return call.bytes_max;
 }
 
-static void test_mover_ingests_only_with_disk_space_and_after_the_upgrade(void **state)
+static void test_mover_ingests_only_with_disk_space(void **state)
 {
     (void)state;
     struct config *config = mem_calloc(1, sizeof(*config));
@@ -160,9 +160,6 @@ static void test_mover_ingests_only_with_disk_space_and_after_the_upgrade(void *
     struct kv_table table = {.config = config_share_create(config)};
     struct mover mover = {.options = mover_options_default(2, 1), .table = &table};
     mover_set_ingest_bytes_max(&mover, UINT64_MAX);
-    mover.level = NODE_LEVEL_V0_2;
-    assert_int_equal(chunk_bytes(&mover), 0);
-    mover.level = NODE_LEVEL_V0_3;
     assert_int_equal(chunk_bytes(&mover), MOVE_SST_CHUNK_BYTES);
     mover_set_ingest_bytes_max(&mover, MOVE_SST_CHUNK_BYTES / 2);
     assert_int_equal(chunk_bytes(&mover), MOVE_SST_CHUNK_BYTES / 2);
@@ -180,7 +177,7 @@ int main(void)
         TEST(test_chunk_with_invalid_rows_is_not_converted),
         TEST(test_wrong_file_fails_verification_until_the_copy_restarts),
         TEST(test_crash_after_ingestion_replays_to_the_same_state),
-        cmocka_unit_test(test_mover_ingests_only_with_disk_space_and_after_the_upgrade),
+        cmocka_unit_test(test_mover_ingests_only_with_disk_space),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

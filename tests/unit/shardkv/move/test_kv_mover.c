@@ -54,6 +54,8 @@ static void tick(struct fixture *fixture)
     clear_actions(fixture);
     struct kv_table *table = kv_table_create(GROUP, fixture->config, fixture->shards,
                                              fixture->pending, fixture->pending_count);
+    table->deletes_numbered = true;
+    table->rows_end = true;
     mover_set_table(fixture->mover, table);
     kv_table_unref(table);
     mover_tick(fixture->mover, fixture->now_ns);
@@ -395,12 +397,12 @@ static enum mover_verb round_comes(struct fixture *fixture, size_t size)
 }
 
 /* As when an Install did not add up, or the source has given notes up. */
-static void begin_anew(struct fixture *fixture, enum kv_command_kind step)
+static void begin_anew(struct fixture *fixture)
 {
     shard_record_restart(&fixture->shards[0]);
     fixture->shards[0].clearing = true;
     tick(fixture);
-    assert_int_equal(proposal(fixture).kind, step);
+    assert_int_equal(proposal(fixture).kind, KV_COMMAND_SHORT_STEP);
     mover_proposed(fixture->mover, find(fixture, MOVER_PROPOSE)->id, 0, 0, fixture->now_ns);
     fixture->shards[0].clearing = false;
     fixture->now_ns += NS_PER_S;
@@ -411,7 +413,6 @@ static void begin_anew(struct fixture *fixture, enum kv_command_kind step)
 static void test_kv_mover_counts_rounds_of_this_copy_alone(void **state)
 {
     struct fixture *fixture = *state;
-    mover_set_group(fixture->mover, 0, NODE_LEVEL_V0_2);
     pull(fixture, 0, 1);
     fixture->shards[0].live = true;
     shard_record_set_last_row(&fixture->shards[0], shard_record_keys_end());
@@ -425,7 +426,7 @@ static void test_kv_mover_counts_rounds_of_this_copy_alone(void **state)
     tick(fixture);
     assert_int_equal(proposal(fixture).kind, KV_COMMAND_PULL_ANEW);
     mover_proposed(fixture->mover, find(fixture, MOVER_PROPOSE)->id, 0, 0, fixture->now_ns);
-    begin_anew(fixture, KV_COMMAND_SHORT_STEP);
+    begin_anew(fixture);
     assert_int_equal(find(fixture, MOVER_CALL)->verb, MOVER_OPEN);
     mover_replied(fixture->mover, find(fixture, MOVER_CALL)->id,
                   &(struct mover_reply){.live = true, .to_change = 7}, fixture->now_ns);
@@ -455,11 +456,11 @@ static void test_kv_mover_asks_a_source_anew_when_a_copy_did_not_add_up(void **s
     assert_int_equal(find(fixture, MOVER_CALL)->verb, MOVER_TOTALS);
     reply_all(fixture, 0, NULL);
     tick(fixture);
-    assert_int_equal(proposal(fixture).kind, KV_COMMAND_INSTALL);
+    assert_int_equal(proposal(fixture).kind, KV_COMMAND_INSTALL_CLOCK);
     mover_proposed(fixture->mover, find(fixture, MOVER_PROPOSE)->id, 0, ERR_CORRUPT,
                    fixture->now_ns);
     fixture->now_ns += NS_PER_S;
-    begin_anew(fixture, KV_COMMAND_STEP);
+    begin_anew(fixture);
     assert_int_equal(find(fixture, MOVER_CALL)->verb, MOVER_OPEN);
     reply_all(fixture, 0, NULL);
     tick(fixture);
@@ -502,7 +503,7 @@ static void test_kv_mover_goes_through_the_verbs_from_what_the_table_shows(void 
                   fixture->now_ns);
     tick(fixture);
     command = proposal(fixture);
-    assert_int_equal(command.kind, KV_COMMAND_INSTALL);
+    assert_int_equal(command.kind, KV_COMMAND_INSTALL_CLOCK);
     assert_int_equal(command.row_count, 1);
     assert_int_equal(command.checksum, 3);
 }
@@ -623,7 +624,7 @@ static void test_kv_mover_takes_over_where_the_table_stands(void **state)
     reply_all(fixture, ERR_BUSY, NULL);
     fixture->now_ns += NS_PER_S;
     tick(fixture);
-    assert_int_equal(proposal(fixture).kind, KV_COMMAND_STEP);
+    assert_int_equal(proposal(fixture).kind, KV_COMMAND_SHORT_STEP);
 }
 
 static void test_kv_mover_damaged_chunk_is_asked_for_again(void **state)
@@ -750,7 +751,7 @@ static void test_kv_mover_fetches_the_next_config_when_all_is_settled(void **sta
                   next_bytes(fixture, NULL), fixture->now_ns);
     tick(fixture);
     struct kv_command command = proposal(fixture);
-    assert_int_equal(command.kind, KV_COMMAND_CONFIG);
+    assert_int_equal(command.kind, KV_COMMAND_CONFIG_ON);
     assert_true(bytes_equal(command.config, next_bytes(fixture, NULL)));
 }
 
@@ -775,7 +776,7 @@ static void test_kv_mover_without_a_watch_takes_configs_without_a_pause(void **s
         mover_fetched(fixture->mover, fetch->id, 0, next_bytes(fixture, NULL), fixture->now_ns);
         tick(fixture);
         struct kv_command command = proposal(fixture);
-        assert_int_equal(command.kind, KV_COMMAND_CONFIG);
+        assert_int_equal(command.kind, KV_COMMAND_CONFIG_ON);
         next_config(fixture);
         mover_proposed(fixture->mover, find(fixture, MOVER_PROPOSE)->id, 0, 0, fixture->now_ns);
         tick(fixture);
@@ -839,7 +840,6 @@ static void test_kv_mover_takes_no_shard_from_who_comes_forward_with_it(void **s
     struct config_share *newest = config_share_create(config);
     mover_set_newest(fixture->mover, newest);
     config_share_unref(newest);
-    mover_set_group(fixture->mover, 0, NODE_LEVEL_V0_2);
     fixture->shards[0] = (struct shard_record){
         .state = SHARD_FROZEN, .number = 6, .peer_group = 2, .clearing = true, .noted_from = 3};
     assert_false(wants_back_within(fixture, 60 * NS_PER_S, true));

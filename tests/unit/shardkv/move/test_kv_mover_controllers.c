@@ -34,6 +34,8 @@ static int set_up(void **state)
     fixture->shards[1] = fixture->shards[0];
     mover_set_leader(fixture->mover, true);
     mover_set_group(fixture->mover, 0xf1, 0);
+    fixture->deletes_numbered = true;
+    fixture->rows_end = true;
     struct raft_membership members = {.position = {1, 1}};
     mover_set_members(fixture->mover, &members);
     *state = fixture;
@@ -99,7 +101,7 @@ static bool takes(struct fixture *fixture, struct config *config, struct config 
     }
     struct kv_command command;
     assert_int_equal(kv_command_decode(buf_view(&fixture->action.payload), &command), 0);
-    assert_int_equal(command.kind, KV_COMMAND_CONFIG);
+    assert_int_equal(command.kind, KV_COMMAND_CONFIG_ON);
     if (taken != NULL) {
         assert_int_equal(config_decode(command.config, taken), 0);
     }
@@ -287,19 +289,18 @@ static void test_foundation_is_told_until_the_config_has_it(void **state)
     config_free(config);
 }
 
-/* Replicas of the first release would count on otherwise. */
-static void test_deletes_take_numbers_once_all_members_can_read_of_them(void **state)
+static void test_first_leader_enables_numbered_deletes_and_ttls(void **state)
 {
     struct fixture *fixture = *state;
     struct kv_command command;
-    assert_false(next(fixture, MOVER_PROPOSE));
-    mover_set_group(fixture->mover, 0xf1, NODE_LEVEL_V0_2);
+    fixture->deletes_numbered = false;
+    fixture->rows_end = false;
     assert_true(next(fixture, MOVER_PROPOSE));
     assert_int_equal(kv_command_decode(buf_view(&fixture->action.payload), &command), 0);
     assert_int_equal(command.kind, KV_COMMAND_NUMBER_DELETES);
     fixture->deletes_numbered = true;
     mover_proposed(fixture->mover, fixture->action.id, 0, 0, fixture->now_ns);
-    assert_true(next(fixture, MOVER_PROPOSE)); /* the same level enables TTLs */
+    assert_true(next(fixture, MOVER_PROPOSE));
     assert_int_equal(kv_command_decode(buf_view(&fixture->action.payload), &command), 0);
     assert_int_equal(command.kind, KV_COMMAND_TIME);
     fixture->rows_end = true;
@@ -321,7 +322,7 @@ int main(void)
         CONTROLLERS_TEST(test_group_made_of_the_last_disk_takes_the_place_of_the_listed_one),
         CONTROLLERS_TEST(test_group_recovered_twice_replaces_only_its_ancestor),
         CONTROLLERS_TEST(test_foundation_is_told_until_the_config_has_it),
-        CONTROLLERS_TEST(test_deletes_take_numbers_once_all_members_can_read_of_them),
+        CONTROLLERS_TEST(test_first_leader_enables_numbered_deletes_and_ttls),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -13,10 +13,10 @@ static void run_seed(uint64_t seed, struct seen *seen)
 {
     struct world *world = test_calloc(1, sizeof(*world));
     rng_init(&world->rng, seed);
-    static const uint32_t levels[] = {NODE_LEVEL_V0_1, NODE_LEVEL_V0_2, NODE_LEVEL_V0_2,
+    static const uint32_t levels[] = {NODE_LEVEL_V0_1, NODE_LEVEL_NEWEST, NODE_LEVEL_NEWEST,
                                       NODE_LEVEL_V0_1};
     world->seen = seen;
-    world->upgrades = seed % 4 == 3;
+    world->upgrades = levels[seed % 4] == NODE_LEVEL_V0_1;
     world->honest = seed % 2 != 0;
     for (uint32_t g = 0; g < GROUPS; g++) {
         world->groups[g].level = levels[seed % 4];

@@ -115,10 +115,6 @@ static struct world *open_with_prefix(uint64_t seed, struct seen *seen)
     struct world *world = open_without_clients(seed, seen);
     const struct shard_map *map = NULL;
     world->quiet = true;
-    for (uint32_t g = 0; g < GROUPS; g++) {
-        world->groups[g].level = NODE_LEVEL_V0_4;
-        new_leader(world, g);
-    }
     make_jobs(world, (const uint64_t[SHARDS]){1, 2, 3, 1, 2, 3}, false);
     assert_int_equal(shard_map_fence(newest(world)->map, KEY("k"), &map), 0);
     (void)next_config(world, map);

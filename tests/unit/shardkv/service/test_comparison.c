@@ -12,8 +12,8 @@
 #include <string.h>
 
 /* A letter a replica, the first is the one that asks: A, B, C: rows that are the same for the same
- * letter; a, b, c: a learner's; ?: has not answered; !: is not there; +: is still counting; o: an older
- * version; -: has no such mark. */
+ * letter; a, b, c: a learner's; ?: has not answered; !: is not there; +: is still counting; -: has no
+ * such mark. */
 static struct group_sums group_of(const char *letters)
 {
     struct group_sums group = {0};
@@ -27,7 +27,6 @@ static struct group_sums group_of(const char *letters)
         replica->error = rows == '!'   ? ERR_UNAVAILABLE
                          : rows == '+' ? ERR_BUSY
                          : rows == '-' ? ERR_NOT_FOUND
-                         : rows == 'o' ? ERR_UNSUPPORTED
                                        : 0;
         if (replica->answered && replica->error == 0) {
             replica->sums = (struct kv_sums){.rows = 5, .bytes = 50, .checksum = (uint64_t)rows};
@@ -78,18 +77,6 @@ static void test_comparison_group_of_one_has_nobody_to_ask(void **state)
     expect("!", SUMS_OPEN);
 }
 
-/* While a group is brought to this version one by one, moves go on as they did. */
-static void test_comparison_older_versions_do_not_count(void **state)
-{
-    (void)state;
-    expect("Aoo", SUMS_CONFIRMED);
-    expect("Ao!", SUMS_CONFIRMED);
-    expect("Ao?", SUMS_WAIT);
-    expect("Ao+", SUMS_OPEN);
-    expect("AoB", SUMS_OPEN);
-    expect("AoA", SUMS_CONFIRMED);
-}
-
 /* Of a hold: its reader begins anew, instead of asking until his time is over. */
 static void test_comparison_is_lost_when_nobody_can_count_it_any_more(void **state)
 {
@@ -124,7 +111,6 @@ int main(void)
         cmocka_unit_test(test_comparison_one_other_replica_is_enough),
         cmocka_unit_test(test_comparison_majority_refutes_one),
         cmocka_unit_test(test_comparison_group_of_one_has_nobody_to_ask),
-        cmocka_unit_test(test_comparison_older_versions_do_not_count),
         cmocka_unit_test(test_comparison_is_lost_when_nobody_can_count_it_any_more),
         cmocka_unit_test(test_comparison_says_who_is_missing),
     };

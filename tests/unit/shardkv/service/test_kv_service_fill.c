@@ -14,15 +14,6 @@
 #include <stdlib.h>
 #include <string.h>
 
-static _Atomic uint32_t level = NODE_LEVEL_NEWEST; /* of the group, as the service is told it */
-
-uint32_t __wrap_node_members_level(struct node *node);
-uint32_t __wrap_node_members_level(struct node *node)
-{
-    (void)node;
-    return level;
-}
-
 /* All keys with this tag lie in one shard. */
 static uint32_t shard_of_tag(char tag[8], bool ours)
 {
@@ -174,28 +165,7 @@ static void test_the_most_that_may_come_fits_the_log(void **state)
     free(value);
 }
 
-static void test_no_table_is_logged_that_a_member_could_not_read(void **state)
-{
-    level = NODE_LEVEL_V0_1;
-    struct msg_fill_response response = fill_letters(*state, "ab", BYTES_EMPTY);
-    level = NODE_LEVEL_NEWEST;
-    assert_refused(response, ERR_UNSUPPORTED, "upgrade & one by one");
-}
-
-static struct msg_fill_response raise_at(struct service_fixture *fixture, uint32_t group_level,
-                                         uint64_t floor)
-{
-    char tag[8];
-    struct buf rows = {0};
-    const struct msg_fill_request request = {.shard = shard_of_tag(tag, true),
-                                             .version_floor = floor};
-    level = group_level;
-    struct msg_fill_response response = fill(fixture, request, &rows);
-    level = NODE_LEVEL_NEWEST;
-    return response;
-}
-
-static void test_a_floor_is_set_before_the_upgrade_is_finalized(void **state)
+static void test_rows_after_a_floor_have_higher_versions(void **state)
 {
     const uint64_t floor = VERSION_FLOOR_MAX - 10; /* ahead of the leader's clock */
     struct service_fixture *fixture = *state;
@@ -205,21 +175,15 @@ static void test_a_floor_is_set_before_the_upgrade_is_finalized(void **state)
     assert_int_equal(
         service_propose(fixture, &(struct kv_command){.kind = KV_COMMAND_NUMBER_DELETES}), 0);
     assert_true(fill_letters(fixture, "a", bytes_of_string("old")).same);
-    assert_refused(raise_at(fixture, NODE_LEVEL_V0_1, floor), ERR_UNSUPPORTED, "upgrade finish");
-
-    assert_int_equal(raise_at(fixture, NODE_LEVEL_V0_2, floor).header.error, 0);
+    struct buf no_rows = {0};
+    const struct msg_fill_request raise = {.shard = shard, .version_floor = floor};
+    assert_int_equal(fill(fixture, raise, &no_rows).header.error, 0);
     assert_int_equal(kv_machine_shard_version(fixture->machine, shard), floor);
-    /* RAISE_VERSIONS, which older replicas cannot apply, would raise all shards. */
-    assert_int_equal(kv_machine_shard_version(fixture->machine, shard ^ 2), 0);
     assert_true(fill_letters(fixture, "b", bytes_of_string("new")).same);
     memcpy(key + strlen(key), "a", 2);
     assert_int_equal(service_get(fixture, key, value).version, 1);
     key[strlen(key) - 1] = 'b';
     assert_int_equal(service_get(fixture, key, value).version, floor + 1);
-
-    assert_int_equal(
-        service_propose(fixture, &(struct kv_command){.kind = KV_COMMAND_KEEP, .number = 1}), 0);
-    assert_refused(raise_at(fixture, NODE_LEVEL_V0_2, floor + 5), ERR_UNSUPPORTED, "in use");
 }
 
 /* With a service of its own, under these. */
@@ -272,8 +236,7 @@ int main(void)
         SERVICE_TEST(test_a_delayed_copy_brings_back_no_deleted_row),
         SERVICE_TEST(test_wrong_rows_are_refused_with_what_would_be_right),
         SERVICE_TEST(test_the_most_that_may_come_fits_the_log),
-        SERVICE_TEST(test_no_table_is_logged_that_a_member_could_not_read),
-        SERVICE_TEST(test_a_floor_is_set_before_the_upgrade_is_finalized),
+        SERVICE_TEST(test_rows_after_a_floor_have_higher_versions),
         cmocka_unit_test(test_no_row_gets_past_a_quota_or_the_audit_log),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
