@@ -5,7 +5,7 @@
  * has forgotten votes and entries that it had promised, so it is not heard until the leader has taken that disk
  * into the membership (replica_heal.c).
  *
- * A membership lacks the incarnation of a new member, and in a log of 0.1.0 all. So each replica writes down whom it has heard,
+ * The membership may not have a member's incarnation yet. So each replica writes down whom it has heard,
  * before anything that one says counts: frames that come meanwhile are parked. So that each knows the other's
  * disk before one of them loses it, everybody greets everybody with an empty frame (replica__greet_tick): often
  * while somebody is or was just unknown, then now and then.

@@ -204,7 +204,7 @@ static void read_owner(struct recovery_round *round, const struct config *config
 
 static bool keeps_keys(const struct kv_table *table, const struct config *config, uint32_t shard)
 {
-    /* A hash shard would accept the new prefix's keys from older clients. The ranges wait too, or a
+    /* A hash shard would accept the new prefix's keys from hash-only clients. The ranges wait too, or a
      * transfer could wait for a transaction whose coordinator is such a shard. */
     if (config->map->prefix_count > table->map->prefix_count) {
         return false;

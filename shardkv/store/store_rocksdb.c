@@ -279,7 +279,7 @@ void store__touch_empty_key(struct store_rocksdb *db, char **message)
  *
  * The write changes no row: it deletes the empty key, or rewrites its value if it has one. It need
  * not be durable, because no snapshot survives a crash and every open repeats this check.
- * It also protects files that 0.2.0 ingested, and 0.2.0 itself after a downgrade if it was flushed. */
+ * It also protects files that 0.2.0 ingested. */
 static void advance_sequence_number(struct store_rocksdb *db, char **message)
 {
     if (rocksdb_get_latest_sequence_number(db->db) == 0) {
