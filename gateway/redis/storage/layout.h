@@ -4,7 +4,7 @@
  *   auxiliary  HEAD 00 01 [ "{" HEAD "}" ] KIND COMMIT NUMBER
  *   other      PREFIX, followed by something other than a DB: channels, scripts, cursors
  *
- * proto/keys/gateway_keys.c reserves each of these. Add a new kind of row there too.
+ * proto/redis/convention.c reserves each of these. Add a new kind of row there too.
  *
  * All rows of a Redis key start with its head, so permissions and quotas on a prefix cover them,
  * and a scan returns them right after the head. The optional tag puts them in the head's shard. */

@@ -239,6 +239,8 @@ class Connecting(ImportTest):
             self.assertIn("--timeout", self.run_import(1, "--timeout=200ms", source=f"127.0.0.1:{silent.getsockname()[1]}"))
         with proxy(redis, on_reply=lambda data: encode(1000, 0) if data.startswith(b"*2") else data) as source:
             self.assertIn("clock", self.run_import(1, "--replace", source=source))
+        with proxy(gateway, lambda data: data.replace(encode("IMPORT", "STATE"), encode("UNKNOWN", "STATE"))) as target:
+            self.assertIn("version 0.3; upgrade it", self.run_import(1, "--replace", target=target))
         self.assertEqual(self.target("GET", "kept"), b"1")
 
     def test_invalid_arguments(self):
