@@ -9,7 +9,7 @@
 #include "base/codec.h"
 #include "base/crc32c.h"
 #include "client/shardkv.h"
-#include "proto/keys/redis_page_key.h"
+#include "proto/redis/row_keys.h"
 
 #include <stdio.h>
 

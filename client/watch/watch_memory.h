@@ -4,7 +4,7 @@
 #define CLIENT_WATCH_MEMORY_H
 
 #include "client/shardkv.h"
-#include "proto/keys/redis_event_keys.h"
+#include "proto/redis/row_keys.h"
 
 #include <stdbool.h>
 

@@ -1,8 +1,8 @@
 /* The key convention of the Redis gateway, whose layout is in gateway/redis/storage/layout.h. */
 #include "base/codec.h"
 #include "proto/keys/key_conventions.h"
-#include "proto/keys/redis_split_keys.h"
-#include "proto/redis/late_head.h"
+#include "proto/redis/head_row.h"
+#include "proto/redis/row_keys.h"
 
 #define PREFIX GATEWAY_KEYS_REDIS_PREFIX
 /* clang-format off */

@@ -1,8 +1,7 @@
 /* See caller_view.h. */
 #include "server/auth/caller_view.h"
 
-#include "proto/keys/redis_event_keys.h"
-#include "proto/keys/redis_guard_keys.h"
+#include "proto/redis/row_keys.h"
 #include "server/auth/auth.h"
 
 #include <ctype.h>

@@ -8,7 +8,7 @@
 #include "backup/restore/spread.h"
 #include "base/threads/condition.h"
 #include "proto/fill_rows.h"
-#include "proto/keys/redis_page_key.h"
+#include "proto/redis/row_keys.h"
 #include "proto/row_sum.h"
 #include "shardctl/etcd/restore.h"
 #include "shardctl/progress.h"

@@ -3,7 +3,7 @@
 
 #include "backup/restore/class_rows.h"
 #include "backup/restore/spread.h"
-#include "proto/keys/redis_page_key.h"
+#include "proto/redis/row_keys.h"
 #include "shardctl/etcd/restore.h"
 #include "shardctl/progress.h"
 #include <string.h>

@@ -3,9 +3,9 @@
 #include "shardctrler/ordered/range_state.h"
 
 #include "base/assert.h"
-#include "proto/keys/redis_split_keys.h"
 #include "proto/node_level.h"
 #include "proto/ranges/map_change.h"
+#include "proto/redis/row_keys.h"
 #include "shardctrler/transition.h"
 
 #include <inttypes.h>

@@ -13,7 +13,7 @@
 #include "gateway/redis/pubsub/topic.h"
 #include "gateway/redis/storage/row_watch.h"
 #include "gateway/redis/storage/tx.h"
-#include "proto/keys/redis_split_keys.h"
+#include "proto/redis/row_keys.h"
 
 #define CHANNELS_TAG         REDIS_CHANNELS_TAG
 #define ERROR_TOPIC_TOO_LONG "ERR a channel name or pattern must not exceed 4000 bytes"

@@ -3,7 +3,7 @@
 #include "client/batching.h"
 #include "gateway/redis/storage/layout.h"
 #include "gateway/redis/storage/transaction/head.h"
-#include "proto/keys/redis_event_keys.h"
+#include "proto/redis/row_keys.h"
 #include "proto/shard_hash.h"
 
 enum { NAME_BYTES_MAX = 64, ATTEMPTS_PER_SHARD = 32 };

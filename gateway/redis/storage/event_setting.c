@@ -15,7 +15,7 @@
 #include "gateway/common/runtime/wait_queue.h"
 #include "gateway/redis/storage/import_mark.h"
 #include "gateway/redis/storage/layout.h"
-#include "proto/keys/redis_event_keys.h"
+#include "proto/redis/row_keys.h"
 
 enum {
     RENEWAL_MS = 200, /* before the lease expires */

@@ -1,4 +1,4 @@
-/* Expires a user's late heads (proto/redis/late_head.h) on time, while clients wait for the events or
+/* Expires a user's late heads (proto/redis/head_row.h) on time, while clients wait for the events or
  * invalidations. docs/internals/redis-gateway.md has the design. Nothing here suspends. */
 #ifndef REDIS_STORAGE_EXPIRY_WATCH_H
 #define REDIS_STORAGE_EXPIRY_WATCH_H

@@ -1,6 +1,6 @@
 /* What an import requires of all gateways (docs/internals/redis-gateway.md). A database's *mark* is the
  * last byte of its row in event_setting.h, because its users already read that row before they write.
- * While the marks are read-only, every shard also has a *guard* row (proto/keys/redis_guard_keys.h). */
+ * While the marks are read-only, every shard also has a *guard* row (proto/redis/row_keys.h). */
 #ifndef REDIS_STORAGE_IMPORT_MARK_H
 #define REDIS_STORAGE_IMPORT_MARK_H
 

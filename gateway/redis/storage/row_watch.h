@@ -4,7 +4,7 @@
 #define REDIS_STORAGE_ROW_WATCH_H
 
 #include "gateway/redis/storage/store.h"
-#include "proto/keys/redis_event_keys.h"
+#include "proto/redis/row_keys.h"
 
 enum row_event_kind {
     /* The first event unless the watch fails: every write that starts from now on is delivered. */

@@ -9,7 +9,7 @@
 #include "gateway/redis/storage/accounting.h"
 #include "proto/access.h"
 #include "proto/command.h"
-#include "proto/keys/redis_event_keys.h"
+#include "proto/redis/row_keys.h"
 
 #include <stdio.h>
 #include <stdlib.h>

@@ -11,7 +11,7 @@
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/common/runtime/loop.h"
 #include "gateway/redis/storage/transaction/internal.h"
-#include "proto/redis/late_head.h"
+#include "proto/redis/head_row.h"
 
 #define DECISION_COMMITTED bytes_of_string("committed")
 

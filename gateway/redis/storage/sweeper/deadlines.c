@@ -1,11 +1,11 @@
-/* Finds the late heads (proto/redis/late_head.h) among listed rows. */
+/* Finds the late heads (proto/redis/head_row.h) among listed rows. */
 #include "gateway/redis/storage/sweeper/internal.h"
 
 #include "base/codec.h"
 #include "gateway/redis/storage/cluster_time.h"
 #include "gateway/redis/storage/event_setting.h"
 #include "gateway/redis/storage/transaction/head.h"
-#include "proto/redis/late_head.h"
+#include "proto/redis/head_row.h"
 
 enum {
     WINDOW = 64,

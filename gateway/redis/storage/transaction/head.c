@@ -1,7 +1,7 @@
 #include "gateway/redis/storage/transaction/head.h"
 
 #include "base/codec.h"
-#include "proto/redis/late_head.h"
+#include "proto/redis/head_row.h"
 
 enum {
     TAG_EXPIRES = REDIS_TAG_EXPIRES,

@@ -14,7 +14,7 @@
 #include "gateway/common/runtime/loop.h"
 #include "gateway/redis/storage/event_setting.h"
 #include "gateway/redis/storage/transaction/internal.h"
-#include "proto/keys/redis_guard_keys.h"
+#include "proto/redis/row_keys.h"
 #include "proto/shard_hash.h"
 
 enum { PATIENCE_MS = 200 }; /* then the guard decides, so the row's shard cannot stop all writes */

@@ -14,7 +14,7 @@
 #include "gateway/common/runtime/loop.h"
 #include "gateway/redis/storage/cluster_time.h"
 #include "gateway/redis/storage/sweeper.h"
-#include "proto/redis/placeholder.h"
+#include "proto/redis/head_row.h"
 
 bool tx__is_overdue(const struct tx_entry *entry)
 {

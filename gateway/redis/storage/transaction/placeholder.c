@@ -3,7 +3,7 @@
 #include "base/codec.h"
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/storage/transaction/internal.h"
-#include "proto/redis/placeholder.h"
+#include "proto/redis/head_row.h"
 
 enum { WINDOW = 256 };
 

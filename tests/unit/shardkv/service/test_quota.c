@@ -1,6 +1,6 @@
 /* Quotas at groups' leaders: whom they concern, what is refused and how, how groups share a rate,
  * and when bytes are counted. By a clock of the test's own. */
-#include "proto/keys/redis_event_keys.h"
+#include "proto/redis/row_keys.h"
 #include "support/base_test.h"
 #include "support/keywords.h"
 
