@@ -42,6 +42,7 @@ class Repository(unittest.TestCase):
         (self.root / "build" / "release").mkdir(parents=True)
         if (PROJECT / "build" / "tools").exists():  # saves installing ruff again
             (self.root / "build" / "tools").symlink_to(PROJECT / "build" / "tools")
+        self.cache = self.root.with_name("cache")
         self.git("init", "--initial-branch=main")
 
     def git(self, *arguments):
@@ -68,11 +69,11 @@ class Repository(unittest.TestCase):
 
     def lint(self, *arguments, environment=ENVIRONMENT):
         return subprocess.run([sys.executable, self.root / ".ci" / "lint", "--baseline=baseline", *arguments],
-                              env=environment, capture_output=True, text=True, check=False)
+                              env=environment | {"XDG_CACHE_HOME": str(self.cache)}, capture_output=True, text=True, check=False)
 
-    def configure(self):
+    def configure(self, flags=""):
         self.write("build/release/compile_commands.json", json.dumps([
-            {"directory": str(self.root), "file": str(path), "command": f"gcc -Wall -Wlogical-op -Werror -std=c23 -c {path}"}
+            {"directory": str(self.root), "file": str(path), "command": f"gcc -Wall -Wlogical-op -Werror -std=c23 {flags} -c {path}"}
             for path in self.root.rglob("*.c")]))
 
 
@@ -130,6 +131,81 @@ class Findings(Repository):
         self.write(*ERRORS["clang-tidy"])
         self.configure()
         self.assertEqual(self.lint().returncode, 1)
+
+
+class Cache(Repository):
+    """user.c has a finding if it gets a macro BAD. The old header has one that does not count."""
+
+    def setUp(self):
+        super().setUp()
+        self.baseline({"second/settings.h": "#define GOOD 1\n", "second/old.h": BAD_HEADER})
+        self.write("user.c", '#include "old.h"\n#include "settings.h"\n\n#ifdef BAD\n' + ERRORS["clang-tidy"][1] + "#endif\n")
+        self.write("other.c", "int other;\n")
+        self.commit()
+        self.configure()
+        self.assert_checks(2, 0)
+
+    def configure(self, flags=""):
+        super().configure(f"-I{self.root}/first -I{self.root}/second {flags}")
+
+    def assert_checks(self, count, code, **options):
+        result = self.lint("--linters=slow", **options)
+        self.assertIn(f"clang-tidy checks {count} files", result.stdout, result.stderr)
+        self.assertEqual(result.returncode, code, result.stdout + result.stderr)
+
+    def test_a_clone_in_another_directory_checks_nothing(self):
+        self.git("clone", ".", "../clone")
+        self.root = self.root.with_name("clone")
+        self.configure()
+        self.assert_checks(0, 0)
+
+    def test_findings_are_reported_each_time(self):
+        self.write("other.c", ERRORS["clang-tidy"][1])
+        self.assert_checks(1, 1)
+        self.assert_checks(1, 1)
+
+    def test_a_changed_header(self):
+        self.write("second/settings.h", "#define BAD 1\n")
+        self.assert_checks(1, 1)
+
+    def test_a_header_that_hides_another(self):
+        self.write(".git/info/exclude", "/first/\n")  # as a generated one, which is not checked itself
+        self.write("first/settings.h", "#define BAD 1\n")
+        self.assert_checks(1, 1)
+
+    def test_a_missing_header(self):
+        (self.root / "second/settings.h").unlink()
+        self.assert_checks(1, 1)
+
+    def test_a_header_that_becomes_new(self):
+        self.write("user.c", '#include "old.h"\n\nint user(void)\n{\n    return first(0);\n}\n')
+        self.assert_checks(1, 0)
+        self.git("rm", "--cached", "second/old.h", "user.c", "other.c")
+        self.git("commit", "--message=Remove")
+        self.git("tag", "--force", "baseline")
+        self.assert_checks(2, 1)  # user.c and the header
+
+    def test_changed_flags(self):
+        self.configure("-DBAD")
+        self.assert_checks(2, 1)
+
+    def test_a_changed_configuration(self):
+        self.write(".clang-tidy", "Checks: '-*,cppcoreguidelines-avoid-non-const-global-variables'\n")
+        self.assert_checks(2, 1)
+
+    def test_another_clang_tidy(self):
+        self.write("build/bin/clang-tidy-22", f'#!/bin/sh\nexec {shutil.which("clang-tidy-22")} --extra-arg=-DBAD "$@"\n')
+        (self.root / "build/bin/clang-tidy-22").chmod(0o755)
+        self.assert_checks(2, 1, environment=ENVIRONMENT | {"PATH": f"{self.root}/build/bin:{ENVIRONMENT['PATH']}"})
+
+    def test_the_least_recently_used_keys_are_removed(self):
+        script = self.root / ".ci/tidy_cache.py"
+        script.write_text(re.sub(r"KEYS_MAX = \S+", "KEYS_MAX = 3", script.read_text()))
+        for number in range(4):
+            self.write("other.c", f"int other_{number};\n")
+            self.assert_checks(1 if number else 2, 0)
+        self.assert_checks(0, 0)
+        self.assertEqual(len(list(self.cache.glob("shardkv/clang-tidy/*"))), 3)
 
 
 class SetupErrors(Repository):
