@@ -12,9 +12,9 @@ runs=${1:-5}
 }
 . "$root/tests/bench/servers.sh"
 ninja -C "$build" rolling_suite >&2
-"$root/tests/compat/release_programs.sh" "$root" "$build/release-programs-0.4" >&2 || die "the last release cannot be built"
+"$root/tests/compat/release_programs.sh" "$root" "$build/release-programs-0.4-optimized" >&2 || die "the last release cannot be built"
 for run in $(seq "$runs"); do
-    SHARDKV_SOURCE_DIR=$root SHARDKV_BIN_DIR=$bin SHARDKV_OLD_BIN_DIR=$build/release-programs-0.4/bin \
+    SHARDKV_SOURCE_DIR=$root SHARDKV_BIN_DIR=$bin SHARDKV_OLD_BIN_DIR=$build/release-programs-0.4-optimized/bin \
         "$build/tests/rolling_suite" NobodyNotices >"$dir/out" 2>&1 || die "$(tail -n 5 "$dir/out")"
     echo "run $run: $(grep 'the longest took' "$dir/out" | paste -sd' ')"
 done

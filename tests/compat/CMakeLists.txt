@@ -1,8 +1,8 @@
 # The programs of the last release, and the stored data of every release, against this version. The programs are built from
-# the repository's history, without optimization.
+# the repository's history, with less optimization.
 set(here ${CMAKE_CURRENT_SOURCE_DIR})
 set(v0_4 ${SHARDKV_RELEASE_DIR}/release-programs-0.4)
-skv_test(cluster.ReleasePrograms0.4 long TIMEOUT 900 ENV RELEASE_CFLAGS=-O0 PROPERTIES FIXTURES_SETUP v0_4
+skv_test(cluster.ReleasePrograms0.4 long TIMEOUT 900 ENV RELEASE_CFLAGS=-O1 PROPERTIES FIXTURES_SETUP v0_4
     COMMAND ${here}/release_programs.sh ${PROJECT_SOURCE_DIR} ${v0_4} ${CMAKE_C_COMPILER_LAUNCHER})
 
 set(with_0_4 ENV SHARDKV_OLD_BIN_DIR=${v0_4}/bin PROPERTIES FIXTURES_REQUIRED v0_4)
