@@ -153,11 +153,13 @@ nodes_tests(integration test_security.py Security Tokens Users Renewal OwnCa Own
 nodes_tests(integration test_names.py Names ReusedUser ReusedRedisNames TenantSeesNoOtherName)
 nodes_tests(integration test_fitness.py Fitness FullDisksWithOwnReserve)
 nodes_tests(integration test_faults.py Faults GatewaysAndZones SettingsAuditAndBackups PortsCollide)
+nodes_tests(integration test_recovery.py Recovery OneSurvivor)
+nodes_tests(integration test_fencing.py Fencing SurvivorWasDeclaredDead)
 nodes_tests(integration test_restore.py Restore RestoreUsers)
 nodes_tests(full test_budget.py Budget UnreadWatches UnreadScans IdleWatches ControllerFlood CancelledCalls RunnerMemory)
 nodes_tests(full test_fencing.py Fencing FencesDespiteRateLimit)
 nodes_tests(full test_lifecycle.py Lifecycle ReplicationFactorAndZones ManyShards ClientOutlivesItsAddresses)
-nodes_tests(full test_recovery.py Recovery OneSurvivor Refusals SeveralSurvivors BestLogAndInterruption StaleController
+nodes_tests(full test_recovery.py Recovery Refusals SeveralSurvivors BestLogAndInterruption StaleController
     AllControllersLost RecoveryWithOwnCa LostShardsNeedConsent RunningMajorityReturns StaleSource StaleSourceWithoutControllers
     SurvivorWithNewAddress RecoveryKeepsRanges DryRunSparesSlowMajority)
 nodes_tests(full test_stale_survivor.py StaleSurvivor InterruptedWithPendingReturn MissedIncomingShard LostGroupIsStillListed
@@ -165,7 +167,7 @@ nodes_tests(full test_stale_survivor.py StaleSurvivor InterruptedWithPendingRetu
 nodes_tests(full test_fitness.py Fitness TwoNodesAreDegraded FrozenNodeLosesItsLeaders SlowNodeIsNotUnreachable)
 nodes_tests(full test_firewalls.py Firewalls BlockedReplicaPortsOfControllerLeader BlockedNewConnectionsToReplicas
     CutLinkToControllerLeader RejectedReplicaPorts)
-nodes_tests(full test_fencing.py Fencing SurvivorAndCaReplaced SurvivorWasDeclaredDead SurvivorIsNoNeighbor FencingWithOwnCa
+nodes_tests(full test_fencing.py Fencing SurvivorAndCaReplaced SurvivorIsNoNeighbor FencingWithOwnCa
     OnlyAuthenticRecords BothSidesRecovered ChosenSurvivorDies UnreportedRecoveryIsRepeated OnlyFencedMachinesRemain
     SupersededCopyWithLiveControllers MovedSurvivorWithoutController AbandonedGroupReturns RecoveryAfterExpiry
     LostAddressInAnotherCluster)
