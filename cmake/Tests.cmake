@@ -61,6 +61,18 @@ list(JOIN dependency_pattern "|" dependency_pattern)
 add_custom_target(dependency_tests)
 add_dependencies(dependency_tests programs libshardkv-shared libshardkv-static lincheck stall-server)
 
+# In the default and long tiers, these tests get the label `background`. They only compute, on a virtual clock or without one, so
+# the integration tier runs them at the lowest priority beside the other tests.
+set(background_pattern "^(sim|raft|kvraft|rsm|shardkv|placement)[.]" "^structure[.]includes$"
+    "^test_(lin_generated|lin_random|wal_crash|wal_damage|router_random|replica_random)$")
+list(JOIN background_pattern "|" background_pattern)
+
+# ctest starts tests in the order of their timeouts, so that no slow one runs alone at the end. These start before all others:
+# they are slow or run one after another, but they are declared late or have short timeouts.
+set(first_pattern "^fault[.]J" "^(docs[.]examples|cpp[.]g[+][+]|test_install|test_store_disk_errors|cluster[.]ReleasedData)$"
+    "^(go[.]Client|cluster[.]ReleasedSecureNodes|nodes[.](UpgradeFromLastRelease|OneSurvivor))$")
+list(JOIN first_pattern "|" first_pattern)
+
 # A change in base/ relinks every test program, which gold does three times as fast as the default linker.
 include(CheckLinkerFlag)
 check_linker_flag(C -fuse-ld=gold SHARDKV_HAS_GOLD)
@@ -107,6 +119,14 @@ function(skv_test name tier)
     if(NOT T_TIMEOUT)
         set(T_TIMEOUT 300)
     endif()
+    set(cost ${T_TIMEOUT})
+    if(name MATCHES "${first_pattern}")
+        math(EXPR cost "${cost} + 10000")
+    endif()
+    if(tier MATCHES "default|long" AND name MATCHES "${background_pattern}")
+        list(APPEND labels background)
+        math(EXPR T_TIMEOUT "${T_TIMEOUT} + 900")  # it may wait that long for a core
+    endif()
     # A client without addresses then fails, and reaches neither the developer's cluster nor the default address.
     list(APPEND T_ENV SHARDKV_PROFILE=/nonexistent)
     # The thread sanitizer cannot see the locks inside gRPC and RocksDB, so it checks only our own accesses.
@@ -118,8 +138,7 @@ function(skv_test name tier)
         list(PREPEND T_COMMAND ${tests}/support/sanitized.sh)
     endif()
     add_test(NAME ${name} COMMAND ${T_COMMAND})
-    # ctest starts the tests with the highest cost first, so that no slow one runs alone at the end.
-    set_tests_properties(${name} PROPERTIES LABELS "${labels}" TIMEOUT ${T_TIMEOUT} COST ${T_TIMEOUT} SKIP_RETURN_CODE 77
+    set_tests_properties(${name} PROPERTIES LABELS "${labels}" TIMEOUT ${T_TIMEOUT} COST ${cost} SKIP_RETURN_CODE 77
         ENVIRONMENT "${T_ENV}" ENVIRONMENT_MODIFICATION PATH=path_list_prepend:${python_directory} ${T_PROPERTIES})
 endfunction()
 

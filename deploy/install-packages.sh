@@ -9,7 +9,7 @@
 #   quickstart  also redis-cli and etcdctl
 #   unit    also what the default test tier uses: cmocka and openssl
 #   test    also what all tiers use: cmocka, clang with its sanitizers, Python's gRPC, wheels and types, iproute2,
-#           nftables, Go and Chromium
+#           nftables, ccache, Go and Chromium
 #   apps    the Python and Ruby libraries that the Redis gateway is tested with
 #   patroni Patroni and PostgreSQL, which the etcd gateway is tested with
 #   lint    also the linters that .ci/lint runs, except ruff, which Debian 12 does not have
@@ -28,10 +28,11 @@ build=(binutils libc6-dev ninja-build pkg-config libgrpc-dev librocksdb-dev libn
     libevent-dev liblua5.1-0-dev lua-cjson-dev lua-bitop-dev libhiredis-dev liblzf-dev libnghttp2-dev node-llhttp)
 unit=(libcmocka-dev openssl)
 docs=(mkdocs mkdocs-material)
-# The upgrade tests build the last release, which needs the generator in the package nanopb.
+# The upgrade tests build the last release, which needs http-parser and the generator in the package nanopb.
 test=("${unit[@]}" "${docs[@]}" nanopb lz4 zstd clang-22 libclang-rt-22-dev python3-grpcio iproute2 nftables git zsh
     python3-pip python3-gunicorn python3-gevent python3-eventlet
-    mypy chromium fonts-dejavu-core redis-server redis-tools tcl dpkg-dev python3-redis etcd-server etcd-client)
+    mypy chromium fonts-dejavu-core redis-server redis-tools tcl dpkg-dev python3-redis etcd-server etcd-client
+    ccache libhttp-parser-dev)
 apps=(python3-etcd3 python3-pytest python3-hypothesis python3-mock
     python3-celery python3-rq python3-django-redis python3-limits ruby-sidekiq ruby-activesupport)
 lint=(clang-tidy-22 clang-format shellcheck mypy git python3)

@@ -9,6 +9,7 @@
 #   tests/run.sh --dependencies   the last part: conda-forge's gRPC, RocksDB and libcurl, or those in SHARDKV_DEPS_PREFIX
 #
 #   --coverage        run --full or its parts in a build that counts lines, and print the coverage; no part is remembered
+#   --lint            with --integration, also run .ci/lint
 #   --strict-skips    fail if a test skips and tests/expected_skips.txt does not list it
 #   other arguments go to ctest, as in: tests/run.sh --full -R '^fault'. Such a run does not count as a pass of a part.
 set -euo pipefail
@@ -18,16 +19,19 @@ cd "$root"
 . tests/support/builds.sh
 # shellcheck source-path=SCRIPTDIR source=support/parts.sh
 . tests/support/parts.sh
+# shellcheck source-path=SCRIPTDIR source=support/phases.sh
+. tests/support/phases.sh
 
 tier=default
 parts=()
 sanitized=asan
+lints=false
 report_options=()
 ctest_options=()
 for argument; do
     case $argument in
     -h | --help)
-        sed -n '2,13s/^# \{0,1\}//p' "$0"
+        sed -n '2,14s/^# \{0,1\}//p' "$0"
         exit 0
         ;;
     --outstanding)
@@ -46,35 +50,49 @@ for argument; do
         done
         ;;
     --coverage) tier=full sanitized=coverage ;;
+    --lint) lints=true ;;
     --strict-skips) report_options=(--expected tests/expected_skips.txt) ;;
     *) ctest_options+=("$argument") ;;
     esac
 done
 
+if $lints && [ "$tier" != integration ]; then
+    echo "error: --lint needs --integration; .ci/lint runs the linters alone" >&2
+    exit 2
+fi
+
+forget_phases
 cores=$(nproc)
 results=()
 failures=0
-# run_tests BUILD JOBS CTEST_SELECTION...: a failure does not stop the later stages.
-run_tests() {
-    local result=$root/build/$1/results-${#results[@]}.xml
-    echo "== test $1: ${*:3} ($SECONDS s)"
-    rm -f "$result"
-    results+=("$result")
-    ctest --test-dir "build/$1" --output-on-failure --output-junit "$result" --test-output-size-passed 4000000 \
-        -j "$2" "${@:3}" "${ctest_options[@]}" || failures=$((failures + 1))
+
+# run_ctest RESULT BUILD JOBS CTEST_SELECTION...
+run_ctest() {
+    echo "== test $2: ${*:4} ($SECONDS s)"
+    rm -f "$1"
+    phase "test $2: ${*:4}" ctest --test-dir "build/$2" --output-on-failure --output-junit "$1" \
+        --test-output-size-passed 4000000 -j "$3" "${@:4}" "${ctest_options[@]}"
 }
 
+# run_tests BUILD JOBS CTEST_SELECTION...: a failure does not stop the later stages.
+run_tests() {
+    results+=("$root/build/$1/results-${#results[@]}.xml")
+    run_ctest "${results[-1]}" "$@" || failures=$((failures + 1))
+}
+
+# test_default CTEST_SELECTION...
 test_default() {
-    build release default_tests
     # Some tests wait for the disk or for timers, so more tests than cores run at once.
-    run_tests release $((cores + 1)) -L default
+    run_tests release $((cores + 1)) -L default "$@"
 }
 
 # As root, real servers raise their CPU priority and starve other processes. So the long tests and the threaded tests, whose
-# fake servers must meet the client's deadlines, never run beside them.
-test_long_and_threaded() {
-    build release all
-    run_tests release $((cores + 1)) -L long
+# fake servers must meet the client's deadlines, never run beside them. Only the tests with the label `background` can.
+test_long() {
+    run_tests release $((cores + 1)) -L long "$@"
+}
+
+test_threaded() {
     build tsan threaded_tests
     run_tests tsan $((cores + 1)) -L threaded
 }
@@ -84,6 +102,45 @@ test_processes() {
     run_tests "$1" $((cores * 2)) "${@:2}" -LE 'threaded|normal-priority'
     # Three sanitized clusters of nodes overload two cores, so that health checks time out.
     run_tests "$1" "$([ "$1" = release ] && echo $((cores + 1)) || echo "$cores")" "${@:2}" -L normal-priority
+}
+
+fetch_tools() {
+    fetch_promtool
+    fetch_grpcurl
+    install_npm_packages release
+}
+
+# All work that only needs CPU time and has no deadline. The builds come first, because the last tests wait for them.
+background_work() {
+    local status=0
+    build tsan threaded_tests # the foreground repeats each build, and reports a failure
+    build asan programs
+    run_ctest "$background_result" release "$cores" -L background || status=1
+    if $lints; then
+        echo "== lint ($SECONDS s)"
+        phase lint .ci/lint || status=1
+    fi
+    return $status
+}
+
+# The foreground runs one kind of test at a time. Most of them wait a lot, and the background uses the CPU meanwhile.
+test_integration() {
+    local builder background_result=$root/build/release/results-background.xml
+    build release all &
+    builder=$!
+    phase "fetch tools" fetch_tools
+    wait $builder
+    # The background reads build/release, so nothing configures or builds it from here on.
+    rm -f "$background_result"
+    start_background background_work background_result cores ctest_options lints
+    test_default -LE background
+    test_long -LE background
+    test_processes release -L integration
+    test_threaded
+    build asan programs
+    run_tests asan 1 -L sanitized-cluster
+    finish_background || failures=$((failures + 1))
+    results+=("$background_result")
 }
 
 test_dependencies() {
@@ -107,8 +164,10 @@ test_dependencies() {
 test_part() {
     case $1 in
     release)
+        build release all
         test_default
-        test_long_and_threaded
+        test_long
+        test_threaded
         test_processes release -L no-sanitizer -L 'integration|full'
         ;;
     dependencies) test_dependencies ;;
@@ -146,18 +205,12 @@ test_parts() {
 case $tier in
 default)
     deploy/install-packages.sh build unit
+    build release default_tests
     test_default
     ;;
 integration)
-    deploy/install-packages.sh build test apps lint
-    fetch_promtool
-    fetch_grpcurl
-    install_npm_packages release
-    test_default
-    test_long_and_threaded
-    test_processes release -L integration
-    build asan programs
-    run_tests asan 1 -L sanitized-cluster
+    phase "install packages" deploy/install-packages.sh build test apps lint
+    test_integration
     ;;
 dependencies)
     deploy/install-packages.sh build test
@@ -194,4 +247,7 @@ full)
 esac
 
 echo "== summary ($SECONDS s)"
-[ ${#results[@]} -gt 0 ] && python3 tests/support/report.py "${report_options[@]}" "${results[@]}" && [ $failures = 0 ]
+show_phases
+[ ${#results[@]} -gt 0 ] && python3 tests/support/report.py "${report_options[@]}" "${results[@]}" || failures=$((failures + 1))
+echo "== $([ $failures = 0 ] && echo passed || echo FAILED) ($SECONDS s)"
+[ $failures = 0 ]

@@ -1,4 +1,4 @@
-"""Tests the parts of `tests/run.sh --full`, with the real ctest, in a project whose builds do nothing."""
+"""Tests tests/run.sh with the real ctest, in a project whose builds do nothing: the parts of --full, and the background work."""
 
 import shutil
 import subprocess
@@ -11,12 +11,12 @@ STUBS = "".join(f"{name}() {{ :; }}\n" for name in (
     "build", "fetch_promtool", "fetch_grpcurl", "fetch_minio", "fetch_kubernetes", "install_npm_packages"))
 
 
-class Parts(unittest.TestCase):
+class Project(unittest.TestCase):
     def setUp(self):
         self.root = Path(self.enterContext(tempfile.TemporaryDirectory()))
         for directory in ("tests/support", "deploy", "build/asan"):
             (self.root / directory).mkdir(parents=True)
-        for name in ("run.sh", "expected_skips.txt", "support/parts.sh", "support/report.py"):
+        for name in ("run.sh", "expected_skips.txt", "support/parts.sh", "support/phases.sh", "support/report.py"):
             shutil.copy(TESTS / name, self.root / "tests" / name)
         (self.root / "deploy/install-packages.sh").symlink_to(shutil.which("true"))
         (self.root / "tests/support/builds.sh").write_text(STUBS)
@@ -24,6 +24,14 @@ class Parts(unittest.TestCase):
         (self.root / ".gitignore").write_text("/build/\n")
         (self.root / "source.c").write_text("1")
         subprocess.run(["git", "init", "--quiet"], cwd=self.root, check=True)
+
+    def run_sh(self, *arguments):
+        return subprocess.run([self.root / "tests/run.sh", *arguments], capture_output=True, text=True, check=False)
+
+
+class Parts(Project):
+    def setUp(self):
+        super().setUp()
         self.declare("true")
 
     def declare(self, second_command):
@@ -31,9 +39,6 @@ class Parts(unittest.TestCase):
             f'add_test({name} sh -c "echo {name} >>../ran; {command}")\n'
             f'set_tests_properties({name} PROPERTIES LABELS "full;part:{part}" SKIP_RETURN_CODE 77)\n'
             for name, part, command in (("a", "one", "true"), ("b", "one-more", second_command))))
-
-    def run_sh(self, *arguments):
-        return subprocess.run([self.root / "tests/run.sh", *arguments], capture_output=True, text=True, check=False)
 
     def assert_runs(self, arguments, code, tests):
         ran = self.root / "build/ran"
@@ -84,6 +89,53 @@ class Parts(unittest.TestCase):
         for argument in ("--full=two", "--full="):
             self.assert_runs([argument], 2, [])
         self.assertIn("one one-more", self.run_sh("--full=two").stderr)
+
+
+class Integration(Project):
+    TESTS = (("release", "unit", "default"), ("release", "simulator", "default;background"), ("release", "search", "long"),
+             ("release", "long-simulator", "long;background"), ("release", "servers", "integration"),
+             ("release", "nodes", "integration;normal-priority"), ("tsan", "threads", "default;threaded"),
+             ("asan", "sanitized", "integration;sanitized-cluster"))
+
+    def run_ci(self, failing=None):
+        """Returns the result, and what ran with which scheduling policy."""
+        step = self.root / "step"
+        step.write_text(f'#!/bin/sh\necho "$1 $(chrt -p $$ | grep -o "SCHED_[A-Z]*")" >>{self.root}/build/ran\n[ "$1" != "{failing}" ]\n')
+        lint = self.root / ".ci/lint"
+        lint.parent.mkdir(exist_ok=True)
+        lint.write_text(f"#!/bin/sh\nexec {step} lint\n")
+        for script in (step, lint):
+            script.chmod(0o755)
+        for build in ("release", "tsan", "asan"):
+            (self.root / "build" / build).mkdir(exist_ok=True)
+            (self.root / "build" / build / "CTestTestfile.cmake").write_text("".join(
+                f'add_test({name} {step} {name})\nset_tests_properties({name} PROPERTIES LABELS "{labels}")\n'
+                for directory, name, labels in self.TESTS if directory == build))
+        (self.root / "build/ran").write_text("")
+        result = self.run_sh("--integration", "--lint", "--strict-skips")
+        return result, [tuple(line.split()) for line in (self.root / "build/ran").read_text().splitlines()]
+
+    def test_each_test_runs_once_and_only_background_work_has_the_lowest_priority(self):
+        result, ran = self.run_ci()
+        self.assertEqual(result.returncode, 0, result.stdout + result.stderr)
+        self.assertCountEqual([name for name, _ in ran], [name for _, name, _ in self.TESTS] + ["lint"])
+        self.assertCountEqual([name for name, policy in ran if policy == "SCHED_IDLE"], ["simulator", "long-simulator", "lint"])
+        summary = result.stdout.partition("== summary")[2]
+        self.assertRegex(summary, r"\d+ s +\d+ s +\d+ % +background +lint\n")
+        self.assertIn("8 passed, 0 failed", summary)
+
+    def test_any_failure_fails_the_run_and_stops_nothing(self):
+        for failing in ("unit", "simulator", "lint"):
+            with self.subTest(failing):
+                result, ran = self.run_ci(failing)
+                self.assertEqual((result.returncode, len(ran)), (1, len(self.TESTS) + 1), result.stdout + result.stderr)
+                self.assertIn(": FAILED\n", result.stdout.partition("== summary")[2])
+
+    def test_a_failed_build_fails_the_run(self):
+        for build in ("release", "tsan", "asan"):
+            with self.subTest(build):
+                (self.root / "tests/support/builds.sh").write_text(f'{STUBS}build() {{ [ "$1" != {build} ]; }}\n')
+                self.assertEqual(self.run_ci()[0].returncode, 1)
 
 
 if __name__ == "__main__":

@@ -54,10 +54,10 @@ class Report(unittest.TestCase):
             self.assertIn("cause\n", output)
             self.assertNotIn(" 50\n", output)
 
-    def test_the_ten_slowest_are_listed(self):
-        output = report({f"t{number}": "true" for number in range(12)})[1]
+    def test_the_slowest_are_listed(self):
+        output = report({f"t{number}": "true" for number in range(27)})[1]
         seconds = [float(line.split()[0]) for line in output.splitlines() if " s  t" in line]
-        self.assertEqual(len(seconds), 10)
+        self.assertEqual(len(seconds), 25)
         self.assertEqual(seconds, sorted(seconds, reverse=True))
 
     def test_run_without_tests_fails(self):

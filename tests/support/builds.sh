@@ -1,17 +1,23 @@
 # shellcheck shell=bash
-# The builds and tools of tests/run.sh and .ci/run. Source it in the project's root.
+# The builds and tools of tests/run.sh. Source it in the project's root, together with phases.sh.
+
+export TEST_RUN_ID=$$-$EPOCHREALTIME
+# Go's own default. Otherwise client/go/go.sh uses a cache in build/, and each fresh clone compiles gRPC.
+export GOCACHE=${GOCACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/go-build}
 
 # configure NAME: release (gcc, optimized), asan (gcc, address and undefined behavior sanitizers, mutants), tsan (clang),
-# coverage (as asan, with clang and line counters),
-# current (as release, with the libraries in SHARDKV_DEPS_PREFIX) or lint (as release, for clang-tidy).
+# coverage (as asan, with clang and line counters) or current (as release, with the libraries in SHARDKV_DEPS_PREFIX).
+# It takes seconds, so each run configures a build only once.
 configure() {
-    local options=(-DSHARDKV_RELEASE_DIR="$PWD/build/release")
+    local options=(-DSHARDKV_RELEASE_DIR="$PWD/build/release") launcher=$PWD/tests/support/ccache.sh
+    [ "$(cat "build/$1/configured-by" 2>/dev/null)" != "$TEST_RUN_ID" ] || return 0
     case $1 in
-    release | lint) options+=(-DCMAKE_BUILD_TYPE=Release -DCMAKE_C_COMPILER=gcc) ;;
+    release) options+=(-DCMAKE_BUILD_TYPE=Release -DCMAKE_C_COMPILER=gcc) ;;
     asan) options+=(-DCMAKE_BUILD_TYPE=Debug -DCMAKE_C_COMPILER=gcc -DSHARDKV_SANITIZE=address -DSHARDKV_MUTANTS=ON) ;;
     coverage)
         options+=(-DCMAKE_BUILD_TYPE=Debug -DCMAKE_C_COMPILER=clang-22 -DSHARDKV_SANITIZE=address -DSHARDKV_MUTANTS=ON
             -DSHARDKV_COVERAGE=ON)
+        launcher=ccache # the objects must name this clone's sources
         ;;
     tsan) options+=(-DCMAKE_BUILD_TYPE=Debug -DCMAKE_C_COMPILER=clang-22 -DSHARDKV_SANITIZE=thread) ;;
     current) # --fresh, because the cache would keep the libraries of an earlier prefix
@@ -20,20 +26,23 @@ configure() {
         ;;
     esac
     if command -v ccache >/dev/null; then
-        options+=(-DCMAKE_C_COMPILER_LAUNCHER=ccache)
+        options+=(-DCMAKE_C_COMPILER_LAUNCHER="$launcher")
     fi
-    mkdir -p build
     if ! cmake -G Ninja -S . -B "build/$1" "${options[@]}" -DBUILD_TESTING=ON >"build/$1.configure.log" 2>&1; then
         cat "build/$1.configure.log" >&2
         return 1
     fi
+    echo "$TEST_RUN_ID" >"build/$1/configured-by"
 }
 
-# build NAME TARGET: it waits for another build of NAME, which .ci/run may have started in the background.
+build_under_lock() {
+    { flock 9 && configure "$1" && ninja --quiet -C "build/$1" "${@:2}"; } 9>"build/$1.lock"
+}
+
+# build NAME TARGET...: it waits for another build of NAME, which may run in the background.
 build() {
     echo "== build $1: ${*:2} ($SECONDS s)"
-    mkdir -p build
-    { flock 9 && configure "$1" && ninja --quiet -C "build/$1" "${@:2}"; } 9>"build/$1.lock"
+    phase "build $1: ${*:2}" build_under_lock "$@"
 }
 
 # Debian 12 has promtool only in the server's package, which would start a service. So the package is unpacked, not installed.

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from xml.etree import ElementTree
 
-SLOWEST_SHOWN = 10
+SLOWEST_SHOWN = 25
 EXCERPT_LINES = 20
 EXCERPT_WIDTH = 400
 
@@ -23,6 +23,7 @@ class Result:
     outcome: str  # passed, failed or skipped
     skip_reasons: list[str]
     seconds: float
+    is_background: bool  # its time includes waiting for a core
     output: str
 
 
@@ -47,7 +48,7 @@ def results_of(path: Path) -> list[Result]:
             outcome = "skipped"
             reasons = reasons or ["the test gave no reason"]
         results.append(Result(path.parent.name, case.attrib["name"], outcome, list(dict.fromkeys(reasons)),
-                              float(case.get("time", 0)), output))
+                              float(case.get("time", 0)), path.stem.endswith("background"), output))
     return results
 
 
@@ -60,7 +61,8 @@ def main() -> int:
     expected = re.sub(r"#.*", "", arguments.expected.read_text()).split() if arguments.expected else None
 
     print("The slowest tests:")
-    for result in sorted(results, key=lambda result: -result.seconds)[:SLOWEST_SHOWN]:
+    timed = [result for result in results if not result.is_background]
+    for result in sorted(timed, key=lambda result: -result.seconds)[:SLOWEST_SHOWN]:
         print(f"  {result.seconds:6.1f} s  {result.name} ({result.build})")
 
     is_ok = True

@@ -32,9 +32,10 @@ from parts import PARTS  # noqa: E402
 
 PREPARE = """set -e
 . tests/support/builds.sh
+. tests/support/phases.sh
 deploy/install-packages.sh build test bench
 build release shardkv-bench shardkv-ycsb shardkv-bin shardctrler-bin shardctl-bin
-ctest --test-dir build/release --output-on-failure -R '^cluster.ReleasePrograms0.4$'
+tests/compat/release_programs.sh "$PWD" "$PWD/build/release/release-programs-0.4-optimized"
 """
 
 
@@ -70,7 +71,7 @@ def main():
     if not args.build:
         subprocess.run(["bash", "-c", PREPARE], cwd=ROOT, stdout=sys.stderr, check=True)
     build = (args.build or ROOT / "build" / "release").resolve()
-    args.programs, args.release = build / "bin", build / "release-programs-0.4" / "bin"
+    args.programs, args.release = build / "bin", build / "release-programs-0.4-optimized" / "bin"
     args.cores = len(os.sched_getaffinity(0))
     rows = {}
     try:

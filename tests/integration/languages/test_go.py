@@ -68,7 +68,7 @@ class Go(unittest.TestCase):
         self.run_suite([], ["-test.run=^Test[A-Z]"], bounds=("go/TestL", "go/TestT"))
 
     def test_Race(self) -> None:
-        self.run_program(ROOT / "client/go/go.sh", "test", "-vet=off", "-race", "shardkv")
+        self.run_program(ROOT / "client/go/go.sh", "test", "-vet=off", "-count=1", "-race", "shardkv")
         self.run_suite(["-race"], [])
 
     def test_Install(self) -> None:
