@@ -15,12 +15,12 @@
 set -euo pipefail
 root=$(cd "$(dirname "$0")/.." && pwd)
 cd "$root"
-# shellcheck source-path=SCRIPTDIR source=support/builds.sh
-. tests/support/builds.sh
-# shellcheck source-path=SCRIPTDIR source=support/parts.sh
-. tests/support/parts.sh
-# shellcheck source-path=SCRIPTDIR source=support/phases.sh
-. tests/support/phases.sh
+# shellcheck source-path=SCRIPTDIR source=support/run/builds.sh
+. tests/support/run/builds.sh
+# shellcheck source-path=SCRIPTDIR source=support/run/parts.sh
+. tests/support/run/parts.sh
+# shellcheck source-path=SCRIPTDIR source=support/run/phases.sh
+. tests/support/run/phases.sh
 
 tier=default
 parts=()
@@ -196,7 +196,7 @@ test_parts() {
         test_part "$part"
         # An unexpected skip leaves the part outstanding, even where it does not fail the run.
         if remembers_parts && [ $failures = "$failures_before" ] &&
-            python3 tests/support/report.py --expected tests/expected_skips.txt "${results[@]:first_result}" >/dev/null; then
+            python3 tests/support/run/report.py --expected tests/expected_skips.txt "${results[@]:first_result}" >/dev/null; then
             remember_part "$part" "$digest" $((SECONDS - began))
         fi
     done
@@ -248,6 +248,6 @@ esac
 
 echo "== summary ($SECONDS s)"
 show_phases
-[ ${#results[@]} -gt 0 ] && python3 tests/support/report.py "${report_options[@]}" "${results[@]}" || failures=$((failures + 1))
+[ ${#results[@]} -gt 0 ] && python3 tests/support/run/report.py "${report_options[@]}" "${results[@]}" || failures=$((failures + 1))
 echo "== $([ $failures = 0 ] && echo passed || echo FAILED) ($SECONDS s)"
 [ $failures = 0 ]

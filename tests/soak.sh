@@ -122,7 +122,7 @@ seed=${seed:-$(date +%s)000}
 
 launcher=()
 if command -v ccache >/dev/null; then
-    launcher=(-DCMAKE_C_COMPILER_LAUNCHER="$PWD/tests/support/ccache.sh")
+    launcher=(-DCMAKE_C_COMPILER_LAUNCHER="$PWD/tests/support/run/ccache.sh")
 fi
 targets=(sim_suite raft_suite)
 if [ $mixed = 1 ]; then

@@ -14,12 +14,12 @@ STUBS = "".join(f"{name}() {{ :; }}\n" for name in (
 class Project(unittest.TestCase):
     def setUp(self):
         self.root = Path(self.enterContext(tempfile.TemporaryDirectory()))
-        for directory in ("tests/support", "deploy", "build/asan"):
+        for directory in ("tests/support/run", "deploy", "build/asan"):
             (self.root / directory).mkdir(parents=True)
-        for name in ("run.sh", "expected_skips.txt", "support/parts.sh", "support/phases.sh", "support/report.py"):
+        for name in ("run.sh", "expected_skips.txt", "support/run/parts.sh", "support/run/phases.sh", "support/run/report.py"):
             shutil.copy(TESTS / name, self.root / "tests" / name)
         (self.root / "deploy/install-packages.sh").symlink_to(shutil.which("true"))
-        (self.root / "tests/support/builds.sh").write_text(STUBS)
+        (self.root / "tests/support/run/builds.sh").write_text(STUBS)
         (self.root / "tests/parts.txt").write_text("# comment\none ^a\none-more .\n")
         (self.root / ".gitignore").write_text("/build/\n")
         (self.root / "source.c").write_text("1")
@@ -134,7 +134,7 @@ class Integration(Project):
     def test_a_failed_build_fails_the_run(self):
         for build in ("release", "tsan", "asan"):
             with self.subTest(build):
-                (self.root / "tests/support/builds.sh").write_text(f'{STUBS}build() {{ [ "$1" != {build} ]; }}\n')
+                (self.root / "tests/support/run/builds.sh").write_text(f'{STUBS}build() {{ [ "$1" != {build} ]; }}\n')
                 self.assertEqual(self.run_ci()[0].returncode, 1)
 
 

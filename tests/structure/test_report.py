@@ -1,4 +1,4 @@
-"""Tests tests/support/report.py on the output of the real ctest."""
+"""Tests tests/support/run/report.py on the output of the real ctest."""
 
 import subprocess
 import sys
@@ -6,7 +6,7 @@ import tempfile
 import unittest
 from pathlib import Path
 
-REPORT = Path(__file__).resolve().parents[1] / "support" / "report.py"
+REPORT = Path(__file__).resolve().parents[1] / "support" / "run" / "report.py"
 
 
 def report(commands, expected=None):

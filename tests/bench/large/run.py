@@ -31,8 +31,8 @@ sys.path[:0] = [str(ROOT / "tests/support"), str(ROOT / "tests/support/python")]
 from parts import PARTS  # noqa: E402
 
 PREPARE = """set -e
-. tests/support/builds.sh
-. tests/support/phases.sh
+. tests/support/run/builds.sh
+. tests/support/run/phases.sh
 deploy/install-packages.sh build test bench
 build release shardkv-bench shardkv-ycsb shardkv-bin shardctrler-bin shardctl-bin
 tests/compat/release_programs.sh "$PWD" "$PWD/build/release/release-programs-0.4-optimized"

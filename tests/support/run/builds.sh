@@ -9,7 +9,7 @@ export GOCACHE=${GOCACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/go-build}
 # coverage (as asan, with clang and line counters) or current (as release, with the libraries in SHARDKV_DEPS_PREFIX).
 # It takes seconds, so each run configures a build only once.
 configure() {
-    local options=(-DSHARDKV_RELEASE_DIR="$PWD/build/release") launcher=$PWD/tests/support/ccache.sh
+    local options=(-DSHARDKV_RELEASE_DIR="$PWD/build/release") launcher=$PWD/tests/support/run/ccache.sh
     [ "$(cat "build/$1/configured-by" 2>/dev/null)" != "$TEST_RUN_ID" ] || return 0
     case $1 in
     release) options+=(-DCMAKE_BUILD_TYPE=Release -DCMAKE_C_COMPILER=gcc) ;;
