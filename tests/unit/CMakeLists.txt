@@ -1,5 +1,5 @@
 # The directories mirror the sources. Each test_*.c has a main() and is a test of the default tier, unless a list below names it.
-# The files of a directory share one program, but each test runs in its own process.
+# The files of a module share one program, but each test runs in its own process.
 
 # In the integration tier, because they depend on real time or on the scheduler, or wait long for the disk.
 set(integration test_node test_node_members test_node_resumed test_scenarios_store test_client_scan test_ctl_health
@@ -85,9 +85,13 @@ function(register_unit_test name threaded)
     endif()
 endfunction()
 
-# unit_tests(DIRECTORY <libraries>...): the program unit-DIRECTORY, with '-' for '/', and a test for each file.
+# unit_tests(DIRECTORY <libraries>... [ALSO <subdirectories>...]): the program unit-DIRECTORY, with '-' for '/', and a test for
+# each file. ALSO names the subdirectories that belong to the same module.
 function(unit_tests directory)
-    file(GLOB sources CONFIGURE_DEPENDS ${directory}/test_*.c)
+    cmake_parse_arguments(U "" "" "ALSO" ${ARGN})
+    set(libraries ${U_UNPARSED_ARGUMENTS} test-unit)
+    list(TRANSFORM U_ALSO REPLACE ".+" "${directory}/\\0/test_*.c")
+    file(GLOB sources CONFIGURE_DEPENDS ${directory}/test_*.c ${U_ALSO})
     set_property(DIRECTORY APPEND PROPERTY declared ${sources})
     set(shared "")
     set(unthreaded "")
@@ -96,7 +100,7 @@ function(unit_tests directory)
         file(STRINGS ${source} wraps REGEX "__wrap_" LIMIT_COUNT 1)
         file(STRINGS ${source} ${name}_threads REGEX "${creates_threads}" LIMIT_COUNT 1)
         if(wraps OR name IN_LIST alone)
-            skv_test_program(${name} SOURCES ${source} USES ${ARGN} test-unit)
+            skv_test_program(${name} SOURCES ${source} USES ${libraries})
         elseif(SHARDKV_SANITIZE STREQUAL "thread" AND NOT ${name}_threads)
             list(APPEND unthreaded ${source})  # so that threaded_tests does not compile it
         else()
@@ -104,8 +108,8 @@ function(unit_tests directory)
         endif()
     endforeach()
     string(REPLACE "/" "-" program unit/${directory})
-    skv_unit_program(${program} SOURCES ${shared} USES ${ARGN} test-unit)
-    skv_unit_program(${program}-unthreaded SOURCES ${unthreaded} USES ${ARGN} test-unit)
+    skv_unit_program(${program} SOURCES ${shared} USES ${libraries})
+    skv_unit_program(${program}-unthreaded SOURCES ${unthreaded} USES ${libraries})
     foreach(source ${sources})
         get_filename_component(name ${source} NAME_WE)
         register_unit_test(${name} "${${name}_threads}")
@@ -122,9 +126,7 @@ skv_test_library(test-store-faults SOURCES ../fault/store/faults.c USES base)
 skv_test_library(test-ctl-run SOURCES shardctl/ctl_run.c USES base PkgConfig::JANSSON PkgConfig::CMOCKA)
 skv_test_library(test-lin-brute SOURCES lin/lin_brute.c USES test-lin)
 
-unit_tests(base PkgConfig::JANSSON)
-unit_tests(base/limits)
-unit_tests(base/text)
+unit_tests(base PkgConfig::JANSSON ALSO limits text)
 unit_tests(proto test-messages)
 unit_tests(cluster/policy cluster-policy)
 unit_tests(cluster/placement cluster-placement)
@@ -147,10 +149,7 @@ unit_tests(backup backup PkgConfig::JANSSON PkgConfig::CURL PkgConfig::CRYPTO)
 unit_tests(shardctl shardctl test-ctl-run test-fake-cluster)
 unit_tests(shardctrler shardctrler test-fake-vfs)
 unit_tests(shardkv/store test-kv-harness RocksDB::rocksdb-shared)
-unit_tests(shardkv/machine test-groups-fixture shardctrler)
-unit_tests(shardkv/machine/count test-groups-fixture shardctrler)
-unit_tests(shardkv/machine/ranges test-kv-harness)
-unit_tests(shardkv/machine/transaction test-groups-fixture shardctrler)
+unit_tests(shardkv/machine test-groups-fixture shardctrler ALSO count ranges transaction)
 unit_tests(shardkv/service test-service-fixture shardctrler)
 unit_tests(shardkv/move test-move-world)
 unit_tests(mapreduce mapreduce)
@@ -163,7 +162,7 @@ get_property(declared DIRECTORY PROPERTY declared)
 file(GLOB_RECURSE forgotten CONFIGURE_DEPENDS test_*.c)
 list(REMOVE_ITEM forgotten ${declared})
 if(forgotten)
-    message(FATAL_ERROR "Add a unit_tests() line for the directory of ${forgotten}")
+    message(FATAL_ERROR "Name in a unit_tests() line the directory of ${forgotten}")
 endif()
 
 # Programs that replace functions of the product at link time.
