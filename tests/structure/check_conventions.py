@@ -14,7 +14,7 @@ from pathlib import Path
 GATEWAY = re.compile(r"redis(?!trib|cover|patch|play)|etcd", re.IGNORECASE)
 # The handlers of RPCs that are named after a gateway, and the only text with such a name that they may have.
 HANDLERS = {
-    "shardkv/service/count_keys.c": r"CountRedisKeys|redis-gateway\.md|redis_key_convention|proto/redis/messages_count\.h",
+    "shardkv/service/count_keys.c": r"CountRedisKeys|redis-gateway\.md|redis_key_convention",
     "shardkv/service/etcd_access.c": r"CheckEtcdAccess|(etcd/)?etcd_access|ETCD_ACCESS",
     "shardkv/service/service_internal.h": r"service__add_etcd_access",
 }
@@ -45,7 +45,7 @@ def violations(root: Path) -> list[str]:
         for number, line in enumerate(path.read_text().splitlines(), 1):
             if GATEWAY.search(re.sub(HANDLERS.get(name, "$"), "", line)):
                 found.append(f"{name}:{number} names a gateway")
-        if name not in ("shardkv/service/count_keys.c", "shardkv/service/etcd_access.c"):
+        if name != "shardkv/service/etcd_access.c":
             found += [f"{name} depends on {header}" for header in sorted(all_includes(root, name)) if GATEWAY.search(header)]
     return found
 
