@@ -141,8 +141,6 @@ const char *agent__seed(const struct agent *agent);
 /* join.c */
 /* Returns when this node has a cluster or may send heartbeats to one. False: it is to stop. */
 bool agent__join(struct agent *agent) MUST_USE;
-/* Replaces an expired certificate with the join token, if other nodes run version 0.3.0. */
-void agent__enroll_again(struct agent *agent);
 
 /* move.c */
 /* Refuses a new address for a possible clone. False: agent__fail was called. */

@@ -230,7 +230,6 @@ void discovery_tend(struct agent *agent)
     } else if (now_ns >= agent->search_due_ns) {
         struct discovery discovery;
         discovery_run(agent, &discovery);
-        agent__enroll_again(agent);
         agent->search_due_ns = clock_now_ns(clock_system()) + SEARCH_INTERVAL_NS;
     }
 }

@@ -166,7 +166,7 @@ static void follow(struct agent *agent, const json_t *reply)
         (void)json_object_set_new(agent->state, kept[i],
                                   json_deep_copy(json_object_get(reply, kept[i])));
     }
-    /* The reply has `nodes` only if they have changed. Version 0.3.0 sends neither field. */
+    /* The reply has `nodes` only if they have changed. */
     if (json_uint(reply, "nodes_crc") != json_uint(agent->state, "nodes_crc")) {
         (void)json_object_del(agent->state, "nodes");
         (void)json_object_update_new(agent->state,
@@ -294,10 +294,10 @@ static uint64_t take_failure(struct agent *agent, int error, const char *text)
         return INTERVAL_MAX_NS;
     }
     if (!is_refused) {
-        bool is_new = json_uint(agent->state, "cluster_uid") == 0;
-        agent__set_problem(agent, "node.no_contact", "no contact with the controllers%s: %s",
-                           is_new ? "" : " (if their nodes are lost, run 'shardkv node recover')",
-                           text);
+        bool may_be_lost = json_uint(agent->state, "cluster_uid") != 0 && error != ERR_UNSUPPORTED;
+        agent__set_problem(
+            agent, "node.no_contact", "no contact with the controllers%s: %s",
+            may_be_lost ? " (if their nodes are lost, run 'shardkv node recover')" : "", text);
     } else if (json_uint(agent->state, "cluster_uid") != 0 || agent->security != AGENT_OWN_CA) {
         agent__set_problem(agent, "node.refused",
                            "the cluster refuses this node. If it was removed or is a copy, stop "
@@ -310,6 +310,20 @@ static uint64_t take_failure(struct agent *agent, int error, const char *text)
                            text);
     }
     return is_refused && json_uint(agent->state, "cluster_uid") != 0 ? REFUSED_NS : RETRY_NS;
+}
+
+/* Controllers of 0.3 do not name their version, but only they omit the live neighbors. */
+static int check_version(struct json_call *call)
+{
+    if (json_object_get(call->reply, "neighbors") == NULL ||
+        json_object_get(call->reply, "live_neighbors") != NULL) {
+        return 0;
+    }
+    json_decref(call->reply);
+    (void)snprintf(call->text, sizeof(call->text),
+                   "they run version 0.3; stop all nodes, then start them all with version %s",
+                   SHARDKV_VERSION);
+    return ERR_UNSUPPORTED;
 }
 
 /* With such a reply, the node would lose its bootstrap request or its certificate, or never pause. */
@@ -385,6 +399,7 @@ static uint64_t exchange(struct agent *agent, json_t *faults)
     if (was_recovered && (error == ERR_DENIED || error == ERR_NOT_FOUND)) {
         controller_client_skip(agent->controllers); /* --join may have led to the lost machines */
     }
+    error = error != 0 ? error : check_version(&call);
     error = error != 0 ? error : check_complete(&call);
     error = error != 0 ? error : check_instance(agent, &call);
     if (error != 0) {

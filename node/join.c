@@ -153,23 +153,6 @@ static bool try_to_join(struct agent *agent)
     return init != NULL && bootstrap(agent, init);
 }
 
-/* Nodes of version 0.3.0 accept no expired certificate. */
-void agent__enroll_again(struct agent *agent)
-{
-    if (agent->security != AGENT_BUILTIN_CA || !agent->settings.has_token ||
-        agent__read_certificate(agent).expires_ms > node_link_time_ms(clock_system())) {
-        return;
-    }
-    struct probe probes[PROBES_MAX];
-    size_t count = list_others(agent, probes);
-    probe_nodes(agent->plaintext_rpc, TOPOLOGY_PORT_ENROLL, probes, count);
-    for (size_t i = 0; i < count; i++) {
-        if (probes[i].error == 0 && probes[i].run_id == 0 && enroll(agent, &probes[i])) {
-            return;
-        }
-    }
-}
-
 bool agent__join(struct agent *agent)
 {
     const struct agent_settings *settings = &agent->settings;

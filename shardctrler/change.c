@@ -73,16 +73,6 @@ static struct config_group *groups_of(struct change *change, uint32_t *count)
     return &change->update.group;
 }
 
-/* What replicas of the first version do not know of. */
-static void forget_foundations(struct change *change)
-{
-    uint32_t count = 0;
-    struct config_group *groups = groups_of(change, &count);
-    for (uint32_t i = 0; i < count; i++) {
-        groups[i].foundation = 0;
-    }
-}
-
 /* Nobody but who limits them says it: CHANGE_JOBS. */
 static void forget_limits(struct change *change)
 {
@@ -102,12 +92,12 @@ static bool *ahead_of(struct change *change) /* NULL: it is not one that moves s
                                                   : NULL;
 }
 
-/* Clears the fields for jobs, which CONFIG_LEVEL_V0_1 ignores. */
-static void forget_jobs(struct change *change)
+void change_clear_added_fields(struct change *change)
 {
     uint32_t count = 0;
     struct config_group *groups = groups_of(change, &count);
     for (uint32_t i = 0; i < count; i++) {
+        groups[i].foundation = 0;
         groups[i].level = 0;
         groups[i].leaving = false;
     }
@@ -138,8 +128,7 @@ uint32_t change_fingerprint(struct change *change, struct msg_request_header *he
     struct config_group *sent_groups = mem_dup(groups, count * sizeof(*groups));
     *header =
         (struct msg_request_header){.client_id = header->client_id, .sequence = header->sequence};
-    forget_foundations(change);
-    forget_jobs(change);
+    change_clear_added_fields(change);
     forget_quotas(change);
     struct buf bytes;
     buf_init(&bytes);
@@ -158,7 +147,7 @@ uint32_t change_fingerprint(struct change *change, struct msg_request_header *he
         msg_update_members_request_encode(&change->update, &bytes);
         break;
     case CONFIG_COMMAND_RESTORE:
-        change->restore.keeps_ranges = false; /* unknown to older replicas */
+        change->restore.keeps_ranges = false; /* stored fingerprints do not cover it */
         msg_restore_request_encode(&change->restore, &bytes);
         break;
     case CONFIG_COMMAND_CHANGE_ROLES:
@@ -196,20 +185,15 @@ uint32_t change_fingerprint(struct change *change, struct msg_request_header *he
     return fingerprint;
 }
 
-/* What the change makes of `config`, whose shards all are with their owners. *out NULL: done, and nothing
- * changes. */
-static int make_at_once(const struct change *change, enum config_level level,
-                        const struct config *config, struct config **out, char *why,
-                        size_t why_size)
+int change_make_at_once(const struct change *change, const struct config *config,
+                        struct config **out, char *why, size_t why_size)
 {
-    enum rebalance_rules rules =
-        level >= CONFIG_LEVEL_V0_2 ? REBALANCE_RULES_HELD : REBALANCE_RULES_FIRST;
     switch (change->kind) {
     case CONFIG_COMMAND_JOIN:
-        return transition_join(rules, config, change->join.groups, change->join.group_count, out,
-                               why, why_size);
+        return transition_join(config, change->join.groups, change->join.group_count, out, why,
+                               why_size);
     case CONFIG_COMMAND_LEAVE:
-        return transition_leave(rules, config, change->leave.group_ids, change->leave.group_count,
+        return transition_leave(config, change->leave.group_ids, change->leave.group_count,
                                 change->leave.force, out, why, why_size);
     case CONFIG_COMMAND_MOVE:
         return transition_move(config, change->move.shard, change->move.group_id, out, why,
@@ -271,9 +255,8 @@ static int check_can_skip(const struct msg_join_request *join, char *why, size_t
     return 0;
 }
 
-/* The same, where shards may still be on their way to who is to have them. */
-int change_make(const struct change *change, enum config_level level, const struct history *history,
-                struct config **out, char *why, size_t why_size)
+int change_make(const struct change *change, const struct history *history, struct config **out,
+                char *why, size_t why_size)
 {
     const struct config *config = history_latest(history);
     const bool *ahead = ahead_of((struct change *)(uintptr_t)change);
@@ -281,12 +264,12 @@ int change_make(const struct change *change, enum config_level level, const stru
         return jobs_take_back(config, &change->jobs, former_why(history, &change->jobs),
                               history_has_room_for_jobs(history), out, why, why_size);
     }
-    if (level < CONFIG_LEVEL_V0_2 || ahead == NULL) {
-        return make_at_once(change, level, config, out, why, why_size);
+    if (ahead == NULL) {
+        return change_make_at_once(change, config, out, why, why_size);
     }
     struct config *next = NULL;
     struct config *done = jobs_done(config);
-    int error = make_at_once(change, level, done, &next, why, why_size);
+    int error = change_make_at_once(change, done, &next, why, why_size);
     if (error == 0 && change->kind == CONFIG_COMMAND_JOIN && history_complete_from(history) > 0) {
         error = check_can_skip(&change->join, why, why_size);
     }
@@ -307,31 +290,13 @@ int change_make(const struct change *change, enum config_level level, const stru
     return error;
 }
 
-enum config_level change_level(uint8_t kind)
-{
-    return kind <= CONFIG_COMMAND_UPDATE_MEMBERS ? CONFIG_LEVEL_V0_1 : CONFIG_LEVEL_V0_2;
-}
-
-static bool kind_is_known(uint8_t kind)
-{
-    return kind <= CONFIG_COMMAND_UPDATE_MEMBERS || kind == CONFIG_COMMAND_RESTORE ||
-           kind == CONFIG_COMMAND_CHANGE_ROLES || kind == CONFIG_COMMAND_CHANGE_JOBS ||
-           kind == CONFIG_COMMAND_CHANGE_RANGES;
-}
-
-int change_read(enum config_level level, uint8_t kind, struct bytes body, struct change *out,
+int change_read(uint8_t kind, struct bytes body, struct change *out,
                 struct msg_request_header **header)
 {
     bool is_v0_5 = kind == CONFIG_COMMAND_CHANGE_ROLES_V0_5;
-    kind = is_v0_5 ? CONFIG_COMMAND_CHANGE_ROLES : kind;
-    int error = kind_is_known(kind) && level >= change_level(kind)
-                    ? change_decode((enum config_command)kind, body, out, header)
-                    : ERR_UNSUPPORTED;
+    int error = change_decode(is_v0_5 ? CONFIG_COMMAND_CHANGE_ROLES : (enum config_command)kind,
+                              body, out, header);
     out->is_v0_5 = is_v0_5;
-    if (error == 0 && level < CONFIG_LEVEL_V0_2) {
-        forget_foundations(out); /* as a replica does that has never heard of them */
-        forget_jobs(out);
-    }
     if (error == 0) {
         forget_limits(out);
     }

@@ -23,22 +23,24 @@ struct change {
     };
 };
 
-/* A change as a log of that level means it; *header is its own. ERR_UNSUPPORTED: the level has no such
- * command. gives what change_deinit frees. */
-int change_read(enum config_level level, uint8_t kind, struct bytes body, struct change *out,
+/* *header points into *out. ERR_UNSUPPORTED: `kind` is not a change. gives what change_deinit frees. */
+int change_read(uint8_t kind, struct bytes body, struct change *out,
                 struct msg_request_header **header) MUST_USE;
 void change_deinit(struct change *change);
-/* The lowest level whose log may hold a change of this kind. */
-enum config_level change_level(uint8_t kind);
+/* Clears the fields for instance IDs and jobs, which CONFIG_LEVEL_V0_2 has added. */
+void change_clear_added_fields(struct change *change);
 
-/* Of what was asked alone: age, acknowledgements and the config a client knows differ between a
- * command and its retry. Without what the first of the two may have been read without, at a lower level.
- * Leaves the change as it was. */
+/* Covers only what was asked: age, acknowledgements and the config a client knows differ between a
+ * command and its retry. Stored sessions have fingerprints of every level, so it omits the added
+ * fields too. Leaves the change as it was. */
 uint32_t change_fingerprint(struct change *change, struct msg_request_header *header);
 
 /* What the change makes of the newest config; not for RESTORE or CHANGE_RANGES.
  * gives *out; NULL: done, and nothing changes. */
-int change_make(const struct change *change, enum config_level level, const struct history *history,
-                struct config **out, char *why, size_t why_size) MUST_USE;
+int change_make(const struct change *change, const struct history *history, struct config **out,
+                char *why, size_t why_size) MUST_USE;
+/* The same for `config`, without creating jobs: shards change their owners immediately. */
+int change_make_at_once(const struct change *change, const struct config *config,
+                        struct config **out, char *why, size_t why_size) MUST_USE;
 
 #endif

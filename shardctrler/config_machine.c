@@ -363,10 +363,10 @@ uint64_t config_machine_latest_number(struct config_machine *machine)
     return number;
 }
 
-void config_machine_roles(struct config_machine *machine, enum roles_format newest, struct buf *out)
+void config_machine_roles(struct config_machine *machine, struct buf *out)
 {
     pthread_mutex_lock(&machine->mutex);
-    roles_encode_for(&machine->state.roles, newest, out);
+    roles_encode(&machine->state.roles, out);
     pthread_mutex_unlock(&machine->mutex);
 }
 
@@ -534,12 +534,12 @@ int config_machine_latest(struct config_machine *machine, struct config **out)
     return error;
 }
 
-int config_machine_plan(struct config_machine *machine, enum config_level level,
-                        enum config_command kind, struct bytes request, struct config **out,
-                        char *why, size_t why_size)
+int config_machine_plan(struct config_machine *machine, enum config_command kind,
+                        struct bytes request, struct config **out, char *why,
+                        size_t why_size)
 {
     pthread_mutex_lock(&machine->mutex);
-    int error = config_state_plan(&machine->state, level, kind, request, out, why, why_size);
+    int error = config_state_plan(&machine->state, kind, request, out, why, why_size);
     pthread_mutex_unlock(&machine->mutex);
     if (error == 0) {
         stamp(machine, *out);

@@ -9,12 +9,11 @@
  *   RESTORE, CHANGE_JOBS                      the request message's bytes
  *   CHANGE_ROLES                              a ChangeRolesRequest: the client's, with who asks
  *   CHANGE_ROLES_V0_5                         the same with higher limits; needs NODE_LEVEL_V0_5
- *   CHANGE_RANGES                             the request message's bytes; needs NODE_LEVEL_V0_4
- *   SET_TOPOLOGY  varint version, topology    replaces the topology if it still has that version;
- *                                             only once the controllers are at NODE_LEVEL_V0_3
+ *   CHANGE_RANGES                             the request message's bytes
+ *   SET_TOPOLOGY  varint version, topology    replaces the topology if it still has that version
  *   SET_TOPOLOGY_V0_5  varint version, sized edits, topology    also edits the records of certificates
  *                                             (certificates/record_table.h); needs NODE_LEVEL_V0_5
- *   TRUNCATE  struct history_report, repeated  history_truncate; from NODE_LEVEL_V0_4
+ *   TRUNCATE  struct history_report, repeated  history_truncate
  * Results: the bytes of a ChangeResponse (none for CREATE, RAISE and TRUNCATE).
  *
  * Thread-safe: one mutex; apply holds it for one batch. */
@@ -34,7 +33,7 @@ enum config_command {
     CONFIG_COMMAND_LEAVE,
     CONFIG_COMMAND_MOVE,
     CONFIG_COMMAND_UPDATE_MEMBERS,
-    CONFIG_COMMAND_RAISE, /* this and those below: not before all replicas know them */
+    CONFIG_COMMAND_RAISE,
     CONFIG_COMMAND_RESTORE,
     CONFIG_COMMAND_CHANGE_JOBS = 16,
     CONFIG_COMMAND_CHANGE_ROLES = 32,
@@ -46,8 +45,9 @@ enum config_command {
 };
 
 /* All replicas must make the same of the same log. What a version does in another way than the ones
- * before is therefore bound to a level, which the log itself says: a leader raises it once every
- * member is known to read that level, and a log of former times is read by the rules of then.
+ * before is therefore bound to a level, which the log itself says: every log begins at
+ * CONFIG_LEVEL_V0_1, and a leader raises it before it proposes a change. Earlier entries replay by
+ * their own rules (legacy/first_rules.h).
  *
  * There is at most one level per release; 0.3 changes no rule and has none. No release writes the
  * levels 1 to 3. Do not reuse them. */
@@ -106,9 +106,8 @@ uint64_t config_machine_skip(struct config_machine *machine, uint64_t number, ui
 int config_machine_get(struct config_machine *machine, uint64_t number,
                        struct config **out) MUST_USE;
 int config_machine_latest(struct config_machine *machine, struct config **out) MUST_USE;
-/* Users and roles, as roles_encode_for writes them: appended to `out`. */
-void config_machine_roles(struct config_machine *machine, enum roles_format newest,
-                          struct buf *out);
+/* Users and roles, as roles_encode writes them: appended to `out`. */
+void config_machine_roles(struct config_machine *machine, struct buf *out);
 /* Appends the deltas since `from_version` (cluster/policy/roles/delta.h). False: they are unknown. */
 bool config_machine_roles_deltas(struct config_machine *machine, uint64_t from_version,
                                  struct buf *out);
@@ -133,10 +132,10 @@ uint32_t config_machine_moved(struct config_machine *machine, struct msg_moved *
 bool config_machine_ranges(struct config_machine *machine, struct range_info *out);
 bool config_machine_balances(struct config_machine *machine); /* groups, by itself */
 /* The config that a JOIN, LEAVE or MOVE with these bytes would make as the log's next command, by the
- * rules of `level` if the log has not come to it yet. Nothing changes. gives *out; what that command
+ * rules of CONFIG_LEVEL. Nothing changes. gives *out; what that command
  * would be refused with, and the same `why` (may be ""). */
-int config_machine_plan(struct config_machine *machine, enum config_level level,
-                        enum config_command kind, struct bytes request, struct config **out,
-                        char *why, size_t why_size) MUST_USE;
+int config_machine_plan(struct config_machine *machine, enum config_command kind,
+                        struct bytes request, struct config **out, char *why,
+                        size_t why_size) MUST_USE;
 
 #endif

@@ -15,6 +15,7 @@
 #include "base/mutant.h"
 #include "proto/messages/messages.h"
 #include "shardctrler/change.h"
+#include "shardctrler/legacy/first_rules.h"
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -140,15 +141,15 @@ static int next_config(const struct config_state *state, const struct change *ch
                        enum config_level level, struct config **out, char *why, size_t why_size)
 {
     struct config *next = NULL;
-    int error = change_make(change, level, state->history, &next, why, why_size);
+    int error = level == CONFIG_LEVEL_V0_1
+                    ? first_rules_make(change, state->history, &next, why, why_size)
+                    : change_make(change, state->history, &next, why, why_size);
     if (error == 0 && next != NULL && history_is_full(state->history)) {
         config_free(next);
         next = NULL;
         error = ERR_TABLE_FULL;
-        snprintf(
-            why, why_size,
-            "the history holds its maximum of %d configs; finish the upgrade to 0.4.0 or later",
-            HISTORY_CONFIGS_MAX);
+        snprintf(why, why_size, "the history holds its maximum of %d configs; try again",
+                 HISTORY_CONFIGS_MAX);
     }
     *out = error == 0 ? next : NULL;
     return error;
@@ -451,7 +452,8 @@ bool config_state_apply(struct config_state *state, const struct sm_command *com
     struct change *change = mem_calloc(1, sizeof(*change));
     struct msg_request_header *header = NULL;
     bool changed = false;
-    int error = change_read(state->level, kind, body, change, &header);
+    int error = state->level == CONFIG_LEVEL_V0_1 ? first_rules_read(kind, body, change, &header)
+                                                  : change_read(kind, body, change, &header);
     if (error == 0) {
         changed = apply_change(state, command, change, header);
         change_deinit(change);
@@ -462,23 +464,21 @@ bool config_state_apply(struct config_state *state, const struct sm_command *com
     return changed;
 }
 
-int config_state_plan(const struct config_state *state, enum config_level level,
-                      enum config_command kind, struct bytes request, struct config **out,
-                      char *why, size_t why_size)
+int config_state_plan(const struct config_state *state, enum config_command kind,
+                      struct bytes request, struct config **out, char *why, size_t why_size)
 {
     ASSERT(kind >= CONFIG_COMMAND_JOIN && kind <= CONFIG_COMMAND_MOVE);
     struct change *change = mem_calloc(1, sizeof(*change));
     struct msg_request_header *header = NULL;
-    level = level > state->level ? level : state->level; /* it is never lowered */
     *out = NULL;
     snprintf(why, why_size, "%s", "");
-    int error = change_read(level, (uint8_t)kind, request, change, &header);
+    int error = change_read((uint8_t)kind, request, change, &header);
     if (error == 0) {
         if (state->history == NULL) {
             error = ERR_BUSY;
             snprintf(why, why_size, "%s", NOT_CREATED);
         } else {
-            error = next_config(state, change, level, out, why, why_size);
+            error = next_config(state, change, CONFIG_LEVEL, out, why, why_size);
         }
         change_deinit(change);
     }

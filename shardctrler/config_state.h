@@ -54,12 +54,11 @@ void config_state_deinit(struct config_state *state);
 bool config_state_apply(struct config_state *state, const struct sm_command *command);
 
 /* What config_machine_plan() tells. */
-int config_state_plan(const struct config_state *state, enum config_level level,
-                      enum config_command kind, struct bytes request, struct config **out,
-                      char *why, size_t why_size) MUST_USE;
+int config_state_plan(const struct config_state *state, enum config_command kind,
+                      struct bytes request, struct config **out, char *why,
+                      size_t why_size) MUST_USE;
 
-/* Appends everything; equal states give equal bytes. At CONFIG_LEVEL_V0_1 they are those of
- * the first release, which reads them; later ones it refuses. */
+/* Appends everything; equal states give equal bytes. */
 void config_state_encode(const struct config_state *state, struct buf *out);
 /* Into an inited state, replacing what it holds. ERR_CORRUPT, and ERR_UNSUPPORTED for what another
  * version of this program wrote, leave it as it was. */

@@ -233,8 +233,7 @@ static void tick(void *context)
     struct host_tracker *tracker = context;
     struct node_status status;
     node_status(tracker->node, &status);
-    if (status.role != NODE_LEADER || status.raft.applied < status.raft.last.index ||
-        node_members_level(tracker->node) < NODE_LEVEL_V0_3) {
+    if (status.role != NODE_LEADER || status.raft.applied < status.raft.last.index) {
         return;
     }
     const struct inputs inputs = {config_machine_latest_number(tracker->machine),

@@ -168,7 +168,6 @@ static enum server_exit open_and_run(struct server *server, uint32_t shard_count
         &(struct service_options){.cluster_id = server->cluster_id,
                                   .shard_count = shard_count,
                                   .auth = server->auth,
-                                  .rpc = server->rpc,
                                   .config_applied = config_applied,
                                   .context = &controller,
                                   .certificate_file = server->settings.tls_certificate},

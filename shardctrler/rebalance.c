@@ -107,7 +107,7 @@ static void count_held(const uint64_t *returnable, uint32_t shard_count, struct 
     for (size_t i = 0; i < count; i++) {
         loads[i].held = loads[i].count;
     }
-    for (uint32_t shard = 0; returnable != NULL && shard < shard_count; shard++) {
+    for (uint32_t shard = 0; shard < shard_count; shard++) {
         struct load *load = find_load(loads, count, returnable[shard]);
         if (load != NULL) {
             load->held++;
@@ -115,8 +115,8 @@ static void count_held(const uint64_t *returnable, uint32_t shard_count, struct 
     }
 }
 
-void rebalance(enum rebalance_rules rules, uint64_t *owners, const uint64_t *sources,
-               uint32_t shard_count, const uint64_t *groups, size_t group_count)
+void rebalance(uint64_t *owners, const uint64_t *sources, uint32_t shard_count,
+               const uint64_t *groups, size_t group_count)
 {
     if (group_count == 0) {
         memset(owners, 0, shard_count * sizeof(*owners));
@@ -139,7 +139,7 @@ void rebalance(enum rebalance_rules rules, uint64_t *owners, const uint64_t *sou
             owners[shard] = 0;
         }
     }
-    count_held(rules == REBALANCE_RULES_FIRST ? NULL : returnable, shard_count, loads, group_count);
+    count_held(returnable, shard_count, loads, group_count);
     set_targets(loads, group_count, shard_count);
     release_surplus(owners, shard_count, loads, group_count);
     return_to_sources(owners, returnable, shard_count, loads, group_count);

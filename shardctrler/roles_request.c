@@ -23,19 +23,6 @@ static void read_effect(const struct roles_change *change, struct roles *out)
     }
 }
 
-static bool needs_v0_3(const struct roles_change *change)
-{
-    return change->kind >= ROLES_USER_TOKEN_TTL || change->ttl_ms != 0 ||
-           change->certificate.size > 0 ||
-           (change->state.size > 0 && change->state.data[0] >= ROLES_FORMAT_CREDENTIALS);
-}
-
-static bool needs_v0_4(const struct roles_change *change)
-{
-    return change->kind == ROLES_USER_ROTATE ||
-           (change->state.size > 0 && change->state.data[0] >= ROLES_FORMAT_ROTATIONS);
-}
-
 static int check_lockout(const struct roles_request *request, const struct roles *effect,
                          const char **why)
 {
@@ -67,7 +54,6 @@ static int check_lockout(const struct roles_request *request, const struct roles
 int roles_request_prepare(const struct roles_request *request, struct roles_change *change,
                           struct buf *hosts, const char **why)
 {
-    bool upgraded = node_members_level(request->node) >= NODE_LEVEL_V0_3;
     if (!node_is_leader(request->node)) {
         return ERR_NOT_LEADER;
     }
@@ -75,29 +61,17 @@ int roles_request_prepare(const struct roles_request *request, struct roles_chan
         *why = "only the controllers change the list of hosts";
         return ERR_INVALID;
     }
-    /* An older leader would replicate this kind, and only the newer controllers would apply it. */
     if (change->kind == ROLES_USER_CREATE) {
         *why = "only the controllers use USER_CREATE; send USER_ADD";
         return ERR_INVALID;
     }
-    if (change->kind == ROLES_USER_ADD && (change->role[0] != '\0' || change->ttl_ms != 0) &&
-        node_members_level(request->node) >= NODE_LEVEL_V0_4) {
+    if (change->kind == ROLES_USER_ADD && (change->role[0] != '\0' || change->ttl_ms != 0)) {
         change->kind = ROLES_USER_CREATE;
-    }
-    if (node_members_level(request->node) < NODE_LEVEL_V0_4 && needs_v0_4(change)) {
-        *why = "token rotation needs version 0.4.0: upgrade all servers, then run 'shardctl "
-               "upgrade finish'";
-        return ERR_UNSUPPORTED;
-    }
-    if (!upgraded && needs_v0_3(change)) {
-        *why = "token expiry and certificate revocation need version 0.3.0: upgrade all servers, "
-               "then run 'shardctl upgrade finish'";
-        return ERR_UNSUPPORTED;
     }
     struct roles effect;
     read_effect(change, &effect);
     int error = check_lockout(request, &effect, why);
-    if (error == 0 && upgraded && effect.enabled) {
+    if (error == 0 && effect.enabled) {
         host_tracker_list(request->node, request->machine, hosts);
     }
     change->hosts = buf_view(hosts);

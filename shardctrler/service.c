@@ -43,12 +43,6 @@ uint64_t handlers__foundation(void *context)
     return node_foundation(service->node);
 }
 
-enum config_level handlers__members_level(const struct service *service)
-{
-    bool upgraded = node_members_level(service->node) >= NODE_LEVEL_V0_2;
-    return upgraded ? CONFIG_LEVEL_V0_2 : CONFIG_LEVEL_V0_1;
-}
-
 /* ---- role ------------------------------------------------------------------------------------ */
 
 static void create_done(void *context, int error, struct raft_position position,
@@ -107,7 +101,7 @@ void service_access_tick(void *context, bool changed)
     } else if (status.role == NODE_FOLLOWER && status.raft.leader != 0 &&
                status.raft.last.term == status.raft.term &&
                status.raft.applied >= status.raft.last.index) {
-        /* A leader of an older release sends the roles only through the log. */
+        /* A leader without TLS sends the roles only through the log. */
         auth_confirm(service->options.auth, AUTH_OWN_CONTROLLERS);
     }
     /* Reading is cheap, but parsing five times a second would dominate an idle controller. */
@@ -171,7 +165,7 @@ static void tell_auth(struct service *service)
     if (config_machine_roles_version(service->machine) > version) {
         if (!auth_is_confirmed(service->options.auth) ||
             !config_machine_roles_deltas(service->machine, version, &roles)) {
-            config_machine_roles(service->machine, ROLES_FORMAT_NEWEST, &roles);
+            config_machine_roles(service->machine, &roles);
         }
         auth_take_roles(service->options.auth, buf_view(&roles));
         buf_deinit(&roles);

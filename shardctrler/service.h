@@ -18,7 +18,6 @@ struct service_options {
     /* Receives each new shard map, if `auth` is set. It must not block. May be NULL. */
     void (*config_applied)(void *context, const struct config *config);
     void *context;
-    struct rpc *rpc;              /* to ask the groups before a restore; NULL: they are not asked */
     const char *certificate_file; /* of this server; NULL without TLS */
 };
 

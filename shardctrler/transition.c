@@ -155,7 +155,7 @@ struct config *transition_make_members(const struct config *config,
     return next;
 }
 
-static struct config *make_rebalanced(enum rebalance_rules rules, const struct config *config,
+static struct config *make_rebalanced(const struct config *config,
                                       const struct config_group *groups, size_t group_count)
 {
     uint64_t *ids = mem_calloc(group_count + 1, sizeof(*ids));
@@ -164,7 +164,7 @@ static struct config *make_rebalanced(enum rebalance_rules rules, const struct c
     }
     uint64_t *owners = mem_dup(config->owners, config->shard_count * sizeof(*owners));
     uint32_t hash_count = config->map->hash_count;
-    rebalance(rules, owners, config->sources, hash_count, ids, group_count);
+    rebalance(owners, config->sources, hash_count, ids, group_count);
     rebalance_orphans(owners + hash_count, config->sources + hash_count,
                       config->shard_count - hash_count, ids, group_count);
     struct config *next = transition_make(config, owners, groups, group_count);
@@ -300,9 +300,8 @@ static int check_against(const struct config_group *group, const struct config_g
     return 0;
 }
 
-int transition_join(enum rebalance_rules rules, const struct config *config,
-                    const struct config_group *groups, size_t group_count, struct config **out,
-                    char *why, size_t why_size)
+int transition_join(const struct config *config, const struct config_group *groups,
+                    size_t group_count, struct config **out, char *why, size_t why_size)
 {
     if (group_count == 0) {
         snprintf(why, why_size, "no group to join was given");
@@ -335,16 +334,15 @@ int transition_join(enum rebalance_rules rules, const struct config *config,
         active[active_count++].members_index = 0; /* whoever leads it says which they are */
     }
     qsort(active, active_count, sizeof(*active), by_group_id);
-    *out = make_rebalanced(rules, config, active, active_count);
+    *out = make_rebalanced(config, active, active_count);
     free(active);
     return 0;
 }
 
 /* ---- leave, move ----------------------------------------------------------------------------- */
 
-int transition_leave(enum rebalance_rules rules, const struct config *config,
-                     const uint64_t *group_ids, size_t group_count, bool force, struct config **out,
-                     char *why, size_t why_size)
+int transition_leave(const struct config *config, const uint64_t *group_ids, size_t group_count,
+                     bool force, struct config **out, char *why, size_t why_size)
 {
     if (group_count == 0) {
         snprintf(why, why_size, "no group to leave was given");
@@ -382,7 +380,7 @@ int transition_leave(enum rebalance_rules rules, const struct config *config,
             active[kept++] = active[i];
         }
     }
-    *out = make_rebalanced(rules, config, active, kept);
+    *out = make_rebalanced(config, active, kept);
     free(active);
     return 0;
 }

@@ -5,16 +5,13 @@
 
 #include "base/error.h"
 #include "proto/config.h"
-#include "shardctrler/rebalance.h"
 
 /* give *out, number one higher. A group whose id the config lists with another foundation is not
  * that group: it is refused. */
-int transition_join(enum rebalance_rules rules, const struct config *config,
-                    const struct config_group *groups, size_t group_count, struct config **out,
-                    char *why, size_t why_size) MUST_USE;
-int transition_leave(enum rebalance_rules rules, const struct config *config,
-                     const uint64_t *group_ids, size_t group_count, bool force, struct config **out,
-                     char *why, size_t why_size) MUST_USE;
+int transition_join(const struct config *config, const struct config_group *groups,
+                    size_t group_count, struct config **out, char *why, size_t why_size) MUST_USE;
+int transition_leave(const struct config *config, const uint64_t *group_ids, size_t group_count,
+                     bool force, struct config **out, char *why, size_t why_size) MUST_USE;
 int transition_move(const struct config *config, uint32_t shard, uint64_t group_id,
                     struct config **out, char *why, size_t why_size) MUST_USE;
 

@@ -30,7 +30,6 @@ struct watcher {
     bool with_roles;
     bool with_updates;
     struct msg_known_config known; /* only `with_updates` */
-    enum roles_format format;
     enum roles_reader reader;
     uint64_t next_number;
     uint64_t roles_version; /* sent */
@@ -149,7 +148,7 @@ static bool advance_roles(struct watch_hub *hub, struct watcher *watcher)
     struct buf roles = {0};
     if (watcher->reader < ROLES_READER_DELTAS || !watcher->has_had_change ||
         !config_machine_roles_deltas(hub->machine, watcher->roles_version, &roles)) {
-        config_machine_roles(hub->machine, watcher->format, &roles);
+        config_machine_roles(hub->machine, &roles);
     }
     bool fits = true;
     if (watcher->reader == ROLES_READER_V0_4) {
@@ -360,6 +359,9 @@ static bool watch_message(void *context, struct rpc_stream *stream, struct bytes
     } else if (error == 0 && watcher->asked) {
         error = ERR_INVALID;
         why = "received a second request; a stream allows only one watch";
+    } else if (error == 0 && request.with_roles && !request.with_rotations) {
+        error = ERR_UNSUPPORTED;
+        why = ROLES_READER_TOO_OLD;
     } else if (error == 0 && !hub->leading) {
         error = ERR_NOT_LEADER;
     }
@@ -373,8 +375,6 @@ static bool watch_message(void *context, struct rpc_stream *stream, struct bytes
         watcher->known = request.with_updates ? request.known : (struct msg_known_config){0};
         watcher->with_roles = request.with_roles;
         watcher->reader = roles_reader_of_request(message);
-        watcher->format = roles_format_wanted(request.with_quotas, request.with_credentials,
-                                              request.with_rotations);
         watcher->caller = hub->auth != NULL ? rpc_stream_caller(stream) : NULL;
         watcher->next_number = request.from_number;
         advance(hub, watcher);

@@ -14,13 +14,13 @@ struct probe {
     int error; /* ERR_UNSUPPORTED: a server answers, but it is not a node */
     char text[RPC_ERROR_TEXT_BYTES_MAX];
     bool is_member;
-    uint16_t cores; /* these two are 0 for a member, and before 0.4.0 */
+    uint16_t cores; /* these two are 0 for a member */
     uint64_t memory_bytes;
-    uint64_t run_id;               /* drawn when the node started; 0: a version before 0.4.0 */
+    uint64_t run_id;               /* drawn when the node started */
     uint64_t nonces[PROBE_NONCES]; /* of its last heartbeats, in any order; 0: unused */
     char node[ADDRESS_BYTES_MAX];  /* the node's own address */
     char seed[ADDRESS_BYTES_MAX];  /* the node that initializes its cluster */
-    /* Only from probe_search, and from 0.4.0 on: */
+    /* Only from probe_search: */
     uint64_t id;
     uint64_t controller_id; /* 0: it has none */
     uint32_t controller_port_offset;

@@ -32,7 +32,7 @@ enum {
     FITNESS_RELAPSE_MS = 10 * 60000,
 };
 
-/* What a node measures. All zero is a fit machine, as for a node of 0.3.0. */
+/* What a node measures. All zero is a fit machine. */
 struct node_vitals {
     bool is_unreachable;
     uint64_t disk_reserve_bytes;

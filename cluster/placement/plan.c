@@ -191,16 +191,12 @@ static void update_death(struct round *round, struct node_state *state)
 
 static void assess_nodes(struct round *round)
 {
-    enum { V0_3_WEIGHT_MAX = 4 };
     struct topology *topology = round->topology;
     for (size_t i = 0; i < topology->nodes.count; i++) {
-        uint32_t weight =
-            topology_node_weight(&topology->nodes.items[i], topology->settings.replicas);
         round->nodes[i] = (struct node_state){
             .node = &topology->nodes.items[i],
             .view = &round->view->nodes[i],
-            .weight =
-                round->view->is_upgrading && weight > V0_3_WEIGHT_MAX ? V0_3_WEIGHT_MAX : weight,
+            .weight = topology_node_weight(&topology->nodes.items[i], topology->settings.replicas),
             .is_up = node_view_is_up(&round->view->nodes[i]),
         };
     }

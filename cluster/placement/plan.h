@@ -89,8 +89,6 @@ struct cluster_view {
     uint64_t instance_id; /* of the controllers; `recover` changes it */
     uint32_t shard_count; /* hash shards */
     uint32_t range_count;
-    /* A controller of 0.3 may lead next. It would retire groups beyond its own limits. */
-    bool is_upgrading;
     const struct node_view *nodes; /* parallel to topology.nodes */
     /* By ascending id: the controllers, each joined group, and each group with replicas in the
      * topology. */

@@ -30,7 +30,7 @@ static uint32_t groups_wanted(const struct round *round)
     uint64_t wanted =
         min_of(weight, (view->shard_count + view->range_count) / SHARDS_PER_GROUP_MIN);
     uint32_t half = (view->shard_count + 1) / 2;
-    if (weight >= LARGE_WEIGHT && weight >= half && !view->is_upgrading) {
+    if (weight >= LARGE_WEIGHT && weight >= half) {
         wanted = max_of(wanted, weight >= view->shard_count ? view->shard_count : half);
     }
     return (uint32_t)max_of(wanted, 1);

@@ -163,7 +163,6 @@ enum topology_section {
 enum { TOPOLOGY_SECTION_BYTES_MAX = 4 * 1024 * 1024 };
 
 struct topology {
-    bool has_format_2;    /* which 0.3.0 cannot read; format 1 omits what 0.4.0 has added */
     uint64_t cluster_uid; /* random; unlike an instance ID, it survives `recover` */
     uint64_t instance_id; /* of the controllers that planned the jobs */
     struct topology_settings settings;

@@ -1,26 +1,26 @@
 /* The stored form of a topology: a format byte, then the fields in the order of topology.h. Numbers
- * are varints, texts are sized, and each array follows its count. */
+ * are varints, texts are sized, and each array follows its count.
+ *
+ * Only format 2 is written. Old logs and state files have format 1, which lacks the nodes' fitness
+ * and displacement, the cause of a job's cancellation, the tokens' dates and the sections. */
 #include "cluster/placement/topology.h"
 
 #include "base/codec.h"
 #include "base/flags/flags.h"
 
-enum { PEM_BYTES_MAX = 64 * 1024 };
+enum { FORMAT_V0_3 = 1, FORMAT = 2, PEM_BYTES_MAX = 64 * 1024 };
 
 static void put_text(struct buf *out, const char *text)
 {
     put_sized(out, bytes_of_string(text));
 }
 
-static void put_jobs(struct buf *out, const struct topology_job *jobs, size_t count,
-                     bool has_format_2)
+static void put_jobs(struct buf *out, const struct topology_job *jobs, size_t count)
 {
     put_varint(out, count);
     for (size_t i = 0; i < count; i++) {
         const struct topology_job *job = &jobs[i];
-        enum job_reason reason =
-            has_format_2 || job->reason != JOB_NODE_UNFIT ? job->reason : JOB_BALANCE;
-        const uint64_t numbers[] = {job->id,          job->kind,       job->step,   reason,
+        const uint64_t numbers[] = {job->id,          job->kind,       job->step,   job->reason,
                                     job->group_id,    job->old_id,     job->new_id, job->paused,
                                     job->single_step, job->started_ms, job->step_ms};
         for (size_t k = 0; k < sizeof(numbers) / sizeof(numbers[0]); k++) {
@@ -28,9 +28,7 @@ static void put_jobs(struct buf *out, const struct topology_job *jobs, size_t co
         }
         put_text(out, job->from);
         put_text(out, job->to);
-        if (has_format_2) {
-            put_varint(out, job->cancel);
-        }
+        put_varint(out, job->cancel);
     }
 }
 
@@ -47,10 +45,8 @@ static void put_nodes(struct buf *out, const struct topology *topology)
         put_varint(out, node->mode);
         put_varint(out, node->drained_run_id);
         put_varint(out, node->dead);
-        if (topology->has_format_2) {
-            put_varint(out, node->unfit_signals);
-            put_varint(out, node->is_displaced);
-        }
+        put_varint(out, node->unfit_signals);
+        put_varint(out, node->is_displaced);
     }
     put_varint(out, topology->replicas.count);
     for (size_t i = 0; i < topology->replicas.count; i++) {
@@ -65,7 +61,7 @@ static void put_nodes(struct buf *out, const struct topology *topology)
 void topology_encode(const struct topology *topology, struct buf *out)
 {
     const struct topology_settings *settings = &topology->settings;
-    put_u8(out, topology->has_format_2 ? 2 : 1);
+    put_u8(out, FORMAT);
     put_varint(out, topology->cluster_uid);
     put_varint(out, settings->replicas);
     put_varint(out, settings->initial_nodes);
@@ -78,8 +74,8 @@ void topology_encode(const struct topology *topology, struct buf *out)
     put_varint(out, topology->last_replica_id);
     put_varint(out, topology->last_job_id);
     put_nodes(out, topology);
-    put_jobs(out, topology->jobs.items, topology->jobs.count, topology->has_format_2);
-    put_jobs(out, topology->history.items, topology->history.count, topology->has_format_2);
+    put_jobs(out, topology->jobs.items, topology->jobs.count);
+    put_jobs(out, topology->history.items, topology->history.count);
     put_varint(out, topology->retired.count);
     for (size_t i = 0; i < topology->retired.count; i++) {
         put_varint(out, topology->retired.items[i]);
@@ -95,13 +91,11 @@ void topology_encode(const struct topology *topology, struct buf *out)
         buf_append(out, token->key, sizeof(token->key));
         put_varint(out, token->expires_ms);
         put_varint(out, token->is_initial);
-        if (topology->has_format_2) {
-            put_varint(out, token->created_ms);
-        }
+        put_varint(out, token->created_ms);
     }
     put_sized(out, buf_view(&topology->ca_certificate));
     put_sized(out, buf_view(&topology->ca_key));
-    for (size_t i = 0; i < TOPOLOGY_SECTION_COUNT && topology->has_format_2; i++) {
+    for (size_t i = 0; i < TOPOLOGY_SECTION_COUNT; i++) {
         put_sized(out, buf_view(&topology->sections[i]));
     }
 }
@@ -159,7 +153,7 @@ static struct topology_job get_job(struct reader *reader, bool has_format_2)
     return job;
 }
 
-static void get_nodes(struct reader *reader, struct topology *out)
+static void get_nodes(struct reader *reader, bool has_format_2, struct topology *out)
 {
     for (uint32_t left = get_between(reader, 0, TOPOLOGY_NODES_MAX); left > 0; left--) {
         struct topology_node node = {.id = get_varint(reader)};
@@ -170,8 +164,8 @@ static void get_nodes(struct reader *reader, struct topology *out)
         node.mode = (enum topology_mode)get_between(reader, TOPOLOGY_ACTIVE, TOPOLOGY_REMOVING);
         node.drained_run_id = get_varint(reader);
         node.dead = get_bool(reader);
-        node.unfit_signals = out->has_format_2 ? get_between(reader, 0, UINT32_MAX) : 0;
-        node.is_displaced = out->has_format_2 && get_bool(reader);
+        node.unfit_signals = has_format_2 ? get_between(reader, 0, UINT32_MAX) : 0;
+        node.is_displaced = has_format_2 && get_bool(reader);
         fail_unless(reader,
                     parse_address(node.address) == 0 && topology_find_node(out, node.id) == NULL);
         if (reader->failed) {
@@ -202,8 +196,8 @@ int topology_decode(struct bytes bytes, struct topology *out)
     struct reader reader = reader_of(bytes);
     struct topology_settings *settings = &out->settings;
     uint8_t format = get_u8(&reader);
-    fail_unless(&reader, format == 1 || format == 2);
-    out->has_format_2 = format == 2;
+    fail_unless(&reader, format == FORMAT_V0_3 || format == FORMAT);
+    bool has_format_2 = format == FORMAT;
     out->cluster_uid = get_varint(&reader);
     settings->replicas = get_between(&reader, 1, 5);
     settings->initial_nodes = get_between(&reader, 0, TOPOLOGY_NODES_MAX);
@@ -215,12 +209,12 @@ int topology_decode(struct bytes bytes, struct topology *out)
     out->last_group_id = get_varint(&reader);
     out->last_replica_id = get_varint(&reader);
     out->last_job_id = get_varint(&reader);
-    get_nodes(&reader, out);
+    get_nodes(&reader, has_format_2, out);
     for (uint64_t left = get_varint(&reader); left > 0 && !reader.failed; left--) {
-        ARRAY_PUSH(&out->jobs, get_job(&reader, out->has_format_2));
+        ARRAY_PUSH(&out->jobs, get_job(&reader, has_format_2));
     }
     for (uint32_t left = get_between(&reader, 0, TOPOLOGY_HISTORY_MAX); left > 0; left--) {
-        ARRAY_PUSH(&out->history, get_job(&reader, out->has_format_2));
+        ARRAY_PUSH(&out->history, get_job(&reader, has_format_2));
     }
     for (uint32_t left = get_between(&reader, 0, TOPOLOGY_RETIRED_MAX); left > 0; left--) {
         ARRAY_PUSH(&out->retired, get_varint(&reader));
@@ -237,12 +231,12 @@ int topology_decode(struct bytes bytes, struct topology *out)
         }
         token.expires_ms = get_varint(&reader);
         token.is_initial = get_bool(&reader);
-        token.created_ms = out->has_format_2 ? get_varint(&reader) : 0;
+        token.created_ms = has_format_2 ? get_varint(&reader) : 0;
         ARRAY_PUSH(&out->tokens, token);
     }
     buf_append_bytes(&out->ca_certificate, get_sized(&reader, PEM_BYTES_MAX));
     buf_append_bytes(&out->ca_key, get_sized(&reader, PEM_BYTES_MAX));
-    for (size_t i = 0; i < TOPOLOGY_SECTION_COUNT && out->has_format_2; i++) {
+    for (size_t i = 0; i < TOPOLOGY_SECTION_COUNT && has_format_2; i++) {
         buf_append_bytes(&out->sections[i], get_sized(&reader, TOPOLOGY_SECTION_BYTES_MAX));
     }
     return reader_done(&reader) ? 0 : ERR_CORRUPT;

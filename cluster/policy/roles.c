@@ -787,41 +787,27 @@ bool roles_follow(const struct roles *next, const struct roles *known)
 
 /* ---- encoding ---- */
 
-static enum roles_format format_needed(const struct roles *roles, enum roles_format newest)
+static enum roles_format format_needed(const struct roles *roles)
 {
     bool credentials = roles->revoked.count > 0 || roles->hosts.count > 0;
     for (uint32_t i = 0; i < roles->user_count; i++) {
-        if (roles->users[i].rotation.ends_ms != 0 && newest >= ROLES_FORMAT_ROTATIONS) {
+        if (roles->users[i].rotation.ends_ms != 0) {
             return ROLES_FORMAT_ROTATIONS;
         }
         credentials = credentials || roles->users[i].token_expires_ms != 0;
     }
-    if (credentials && newest >= ROLES_FORMAT_CREDENTIALS) {
+    if (credentials) {
         return ROLES_FORMAT_CREDENTIALS;
     }
-    if (roles->foundation != 0 && newest >= ROLES_FORMAT_FOUNDATION) {
+    if (roles->foundation != 0) {
         return ROLES_FORMAT_FOUNDATION;
     }
-    return roles->quotas.count > 0 && newest >= ROLES_FORMAT_QUOTAS ? ROLES_FORMAT_QUOTAS
-                                                                    : ROLES_FORMAT_FIRST;
-}
-
-enum roles_format roles_format_wanted(bool with_quotas, bool with_credentials, bool with_rotations)
-{
-    return with_rotations     ? ROLES_FORMAT_ROTATIONS
-           : with_credentials ? ROLES_FORMAT_CREDENTIALS
-           : with_quotas      ? ROLES_FORMAT_FOUNDATION
-                              : ROLES_FORMAT_FIRST;
+    return roles->quotas.count > 0 ? ROLES_FORMAT_QUOTAS : ROLES_FORMAT_FIRST;
 }
 
 void roles_encode(const struct roles *roles, struct buf *out)
 {
-    roles_encode_for(roles, ROLES_FORMAT_NEWEST, out);
-}
-
-void roles_encode_for(const struct roles *roles, enum roles_format newest, struct buf *out)
-{
-    uint8_t format = (uint8_t)format_needed(roles, newest);
+    uint8_t format = (uint8_t)format_needed(roles);
     put_u8(out, format);
     put_varint(out, roles->version);
     put_u8(out, roles->enabled);
@@ -957,7 +943,7 @@ int roles_decode(struct bytes bytes, struct roles *roles)
     for (uint32_t i = 0; right && format >= ROLES_FORMAT_ROTATIONS && i < read.user_count; i++) {
         right = token_rotation_decode(&reader, &read.users[i].rotation);
     }
-    right = right && format == format_needed(&read, ROLES_FORMAT_NEWEST);
+    right = right && format == format_needed(&read);
     if (!right || !reader_done(&reader)) {
         roles_deinit(&read);
         return ERR_CORRUPT;

@@ -140,10 +140,9 @@ const char *roles_rights_text(uint32_t rights);
  * varint node_version }, then revocations_encode, hosts_encode and u64 secret. With a token rotation
  * it is 5: as 4, then token_rotation_encode for each user. */
 void roles_encode(const struct roles *roles, struct buf *out);
-/* The same for an older reader: omits what formats after `newest` add. */
-void roles_encode_for(const struct roles *roles, enum roles_format newest, struct buf *out);
-/* The newest format that the sender of a request with these fields reads. */
-enum roles_format roles_format_wanted(bool with_quotas, bool with_credentials, bool with_rotations);
+/* The refusal of a request for the rules without `with_rotations`, whose sender lacks format 5. */
+#define ROLES_READER_TOO_OLD                                                                       \
+    "this program is too old to read the access rules; upgrade it to 0.4.0 or later"
 /* Into an inited state, in the place of what it holds. ERR_CORRUPT leaves it as it was. */
 int roles_decode(struct bytes bytes, struct roles *roles) MUST_USE;
 

@@ -52,7 +52,6 @@ void agent__tend_fitness(struct agent *agent)
     }
     reachability_set_ports(agent->reachability, running_ports(agent->supervisor));
     const json_t *live = json_object_get(agent->contact, "live_neighbors");
-    live = live != NULL ? live : json_object_get(agent->contact, "neighbors"); /* from 0.3.0 */
     reachability_set_neighbors(agent->reachability, agent->is_refused ? NULL : live);
     /* The controllers cannot repair a group whose leader they do not reach. */
     if (reachability_has_failed(agent->reachability) ||

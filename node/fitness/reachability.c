@@ -175,7 +175,7 @@ static void close_targets(struct reachability *reachability, uint64_t age_ns)
 
 /* ---- asking ---- */
 
-/* A node of 0.3.0, or one without the access rules, refuses the call. */
+/* A node without the access rules refuses the call. */
 static void take_answer(void *context, const struct rpc_result *result)
 {
     struct neighbor *neighbor = context;

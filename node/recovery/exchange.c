@@ -315,21 +315,10 @@ static void repeat_in_parts(struct fence *fence, struct exchange *exchange)
     json_decref(records);
 }
 
-static bool is_unfenced(const struct exchange *exchange)
-{
-    if (!exchange->is_lost || exchange->error != ERR_UNSUPPORTED) {
-        return exchange->is_lost && json_flag(exchange->reply, "refused");
-    }
-    struct probe probe = {0}; /* version 0.3.0, or not a node at all */
-    memcpy(probe.address, exchange->address, sizeof(probe.address));
-    probe_nodes(exchange->rpc, exchange->port_offset, &probe, 1);
-    return probe.error == 0 && probe.is_member;
-}
-
 static void finish(struct fence *fence, struct exchange *exchange)
 {
     (void)add_verified(fence, json_object_get(exchange->reply, "records"));
-    bool is_reported = is_unfenced(exchange);
+    bool is_reported = exchange->is_lost && json_flag(exchange->reply, "refused");
     pthread_mutex_lock(&fence->mutex);
     (void)(is_reported ? json_object_set_new(fence->unfenced, exchange->address, json_true())
                        : json_object_del(fence->unfenced, exchange->address));

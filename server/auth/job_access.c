@@ -149,8 +149,8 @@ bool job_access_permits(const struct roles *roles, const struct roles_user *call
     bool is_worker = may_use_all_jobs(roles, caller, writes);
     const char *reason = NULL;
     if (!is_worker && !(is_public && !writes) && !owns(caller, key)) {
-        reason = "may use only the MapReduce keys of its own jobs, submitted with shardctl 0.3 or "
-                 "later; a worker needs the role '" JOB_WORKER_ROLE "'";
+        reason = "may use only the MapReduce keys of its own jobs; a worker needs the role "
+                 "'" JOB_WORKER_ROLE "'";
     } else if (!is_worker && writes &&
                (starts_with(key, JOB_TAG "done/") || starts_with(key, JOB_QUERY_PREFIX))) {
         reason = "may not write this MapReduce key; a worker needs the role '" JOB_WORKER_ROLE "'";

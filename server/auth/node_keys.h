@@ -7,8 +7,8 @@
  * The list of a node that was off or reverted lacks the later nodes, which it must still accept. So
  * lists and certificates have an *epoch*: the version of the access rules when they were created. It
  * increases whenever a node joins or moves, and leaps in a recovery. A list refuses only
- * certificates of earlier epochs. Those of 0.3.0 have the epoch 0. So have all lists until the upgrade
- * is finalized, because a controller of 0.3.0 may still enroll nodes.
+ * certificates of earlier epochs. Those that 0.3.0 has issued have the epoch 0. A list of epoch 0,
+ * which a controller of 0.4.0 sends until it is finalized, refuses none.
  *
  * A restore shares the CA between two clusters, whose epochs are not comparable. So the epoch of
  * another cluster's certificate counts as 0. */

@@ -23,7 +23,7 @@ enum {
 
 struct peer {
     uint64_t id;
-    bool sends_no_stamps; /* an older release, or a server without TLS */
+    bool sends_no_stamps; /* a server without TLS */
     struct rules_stamp stamp;
     bool is_heard;
     uint8_t reader; /* enum roles_reader */

@@ -5,7 +5,7 @@
  * that lack them. So a replica has the rules of every member whose entries, snapshot or vote it has
  * received, and a new leader has the newest rules of a majority.
  *
- * These are protobuf fields appended to the encoded message, which older releases skip:
+ * These are protobuf fields appended to the encoded message, which servers without TLS skip:
  *   70  stamp: u8 confirmed, u8 provisional, u8 enabled, varint version, u64 foundation,
  *       varint inherited_version, u64 hash of the secret, and from 0.5.0 u8 enum roles_reader
  *   71  rules: roles_encode's bytes, or the deltas since the receiver's stamp

@@ -1,6 +1,6 @@
 /* The access rules in a server's data directory.
  *
- *   roles           roles_encode's bytes, as 0.2.0 reads them; absent while the cluster has no rules
+ *   roles           roles_encode's bytes; absent while the cluster has no rules
  *   roles.deltas    the *journal*: later deltas (cluster/policy/roles/delta.h); often absent
  *   roles.check     u32 CRC-32C of both files (0 without them); any other content invalidates them
  *   roles.outdated  empty; `recover` creates it because the disk may have missed changes

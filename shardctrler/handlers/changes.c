@@ -6,8 +6,6 @@
 #include "base/node/link.h"
 #include "cluster/policy/user_names.h"
 #include "proto/user_name.h"
-#include "shardctrler/balance/group_poll.h"
-#include "shardctrler/change.h"
 #include "shardctrler/history/truncator.h"
 #include "shardctrler/roles_request.h"
 
@@ -36,24 +34,19 @@ static void raise_done(void *context, int error, struct raft_position position, 
     }
 }
 
-/* Before a change, so that it is judged by the newest rules that every replica knows. Raising twice
- * changes nothing. */
-static void raise_level(struct service *service)
+/* Before a change, so that the current rules apply to it. Raising twice changes nothing. */
+static int raise_level(struct service *service)
 {
-    enum config_level level = handlers__members_level(service);
-    if (level <= config_machine_level(service->machine)) {
-        return;
+    if (config_machine_level(service->machine) == CONFIG_LEVEL) {
+        return 0;
     }
-    struct buf payload;
-    buf_init(&payload);
+    struct buf payload = {0};
     put_u8(&payload, CONFIG_COMMAND_RAISE);
-    put_varint(&payload, level);
+    put_varint(&payload, CONFIG_LEVEL);
     struct blob *owner = blob_take_buf(&payload);
     int error = node_propose(service->node, blob_view(owner), owner, raise_done, NULL);
     blob_unref(owner);
-    if (error != 0) {
-        raise_done(NULL, error, (struct raft_position){0, 0}, BYTES_EMPTY);
-    }
+    return error;
 }
 
 /* ---- changes --------------------------------------------------------------------------------- */
@@ -83,17 +76,6 @@ static void change_done(void *context, int error, struct raft_position position,
     free(change);
 }
 
-static const char NOT_ALL_READ[] =
-    "the controllers cannot do this before their upgrade is finished: upgrade all servers, then "
-    "run `shardctl upgrade finish`";
-
-static void refuse_level(struct service *service, struct rpc_call *call)
-{
-    bool leads = node_is_leader(service->node); /* another may just not have heard the level yet */
-    reply_change(service, call, leads ? ERR_UNSUPPORTED : ERR_NOT_LEADER,
-                 leads ? NOT_ALL_READ : NULL);
-}
-
 static void propose_change(struct service *service, struct rpc_call *call, enum config_command kind,
                            const struct msg_request_header *header, struct bytes request)
 {
@@ -103,19 +85,13 @@ static void propose_change(struct service *service, struct rpc_call *call, enum 
                      "a request with a client_id needs a sequence of at least 1");
         return;
     }
+    error = error != 0 ? error : raise_level(service);
     if (error != 0) {
         reply_change(service, call, error, NULL);
         return;
     }
-    raise_level(service);
     if (kind == CONFIG_COMMAND_RESTORE || !config_machine_has_room_for_jobs(service->machine)) {
         truncator_lift_limit(service->node);
-    }
-    enum config_level needed = change_level((uint8_t)kind);
-    if (handlers__members_level(service) < needed &&
-        config_machine_level(service->machine) < needed) {
-        refuse_level(service, call);
-        return;
     }
     struct buf payload;
     buf_init(&payload);
@@ -208,95 +184,9 @@ void handlers__handle_change_ranges(void *context, struct rpc_call *call, struct
     int error = msg_change_ranges_request_decode(request, &message);
     if (error != 0) {
         reply_change(service, call, error, NULL);
-    } else if (node_members_level(service->node) < NODE_LEVEL_V0_4) {
-        refuse_level(service, call);
     } else {
         propose_change(service, call, CONFIG_COMMAND_CHANGE_RANGES, &message.header, request);
     }
-}
-
-/* A restore by a shardctl before 0.4, which would drop the groups' ordered prefixes unnoticed. */
-struct older_restore {
-    struct service *service;
-    struct rpc_call *call;
-    struct msg_request_header header;
-    struct blob *request;
-    struct config *config;
-    struct group_poller *poller;
-};
-#define RESTORE_POLL_NS (800 * NS_PER_MS) /* less than one attempt of a client */
-
-static void restore_polled(void *context, const struct group_poll *poll)
-{
-    struct older_restore *restore = context;
-    bool has_map = false;
-    bool all_answered = true;
-    bool is_known = node_members_level(restore->service->node) < NODE_LEVEL_V0_4;
-    for (size_t i = 0; i < poll->group_count; i++) {
-        const struct msg_status_response *status = polled_group_status(&poll->groups[i]);
-        has_map |= status != NULL && status->map != NULL;
-        all_answered &= status != NULL;
-        /* Each new prefix fences all hash shards. */
-        is_known |= status != NULL && status->shard_count > 0;
-    }
-    is_known |= all_answered;
-    if (has_map) {
-        reply_change(restore->service, restore->call, ERR_UNSUPPORTED,
-                     "the groups use ordered prefixes; restore with shardctl 0.4.0 or later");
-    } else if (!is_known) {
-        reply_change(restore->service, restore->call, ERR_UNSUPPORTED,
-                     "cannot check for ordered prefixes, because no group with shards answered; "
-                     "start the groups, or restore with shardctl 0.4.0 or later");
-    } else {
-        propose_change(restore->service, restore->call, CONFIG_COMMAND_RESTORE, &restore->header,
-                       blob_view(restore->request));
-    }
-    blob_unref(restore->request);
-    group_poller_destroy(restore->poller);
-    config_free(restore->config);
-    free(restore);
-}
-
-/* takes `restore` */
-static void poll_before_restore(struct older_restore *restore)
-{
-    const struct service *service = restore->service;
-    const struct msg_status_request request = {
-        .cluster_id = service->options.cluster_id, .without_sizes = true, .with_map = true};
-    /* A group may have joined again, or been recovered, since the config was saved. */
-    for (uint32_t i = 0; i < restore->config->group_count; i++) {
-        restore->config->groups[i].departed = false;
-        restore->config->groups[i].foundation = 0;
-    }
-    restore->poller =
-        group_poller_create(&(struct group_poller_options){.rpc = service->options.rpc,
-                                                           .clock = clock_system(),
-                                                           .timeout_ns = RESTORE_POLL_NS,
-                                                           .leaders_suffice = true});
-    group_poller_start(restore->poller, restore->config, request, restore_polled, restore);
-}
-
-static void propose_restore(struct service *service, struct rpc_call *call,
-                            const struct msg_restore_request *message, struct bytes request)
-{
-    struct config *newest = NULL;
-    bool is_valid = message->config_count > 0 &&
-                    config_decode(message->configs[message->config_count - 1], &newest) == 0;
-    if (is_valid && newest->map->version != SHARD_MAP_FIRST_VERSION &&
-        node_members_level(service->node) < NODE_LEVEL_V0_4) {
-        refuse_level(service, call);
-    } else if (is_valid && !message->keeps_ranges && service->options.rpc != NULL &&
-               node_is_leader(service->node)) {
-        const struct older_restore restore = {.service = service,
-                                              .call = call,
-                                              .header = message->header,
-                                              .request = blob_copy(request),
-                                              .config = config_clone(newest)};
-        poll_before_restore(mem_dup(&restore, sizeof(restore)));
-    } else {
-        propose_change(service, call, CONFIG_COMMAND_RESTORE, &message->header, request);
-    }
-    config_free(newest);
 }
 
 void handlers__handle_restore(void *context, struct rpc_call *call, struct bytes request,
@@ -309,7 +199,12 @@ void handlers__handle_restore(void *context, struct rpc_call *call, struct bytes
         reply_change(context, call, error, NULL);
         return;
     }
-    propose_restore(context, call, &message, request);
+    if (message.keeps_ranges) {
+        propose_change(context, call, CONFIG_COMMAND_RESTORE, &message.header, request);
+    } else { /* its configs may lack the groups' ordered prefixes */
+        reply_change(context, call, ERR_UNSUPPORTED,
+                     "this client is too old to restore configs; use shardctl 0.4.0 or later");
+    }
     msg_restore_request_deinit(&message);
 }
 
@@ -389,7 +284,6 @@ static void user_serve(void *context, int error)
     config_machine_roles_excerpt(service->machine, &filter, &roles);
     error = error != 0 ? error : roles_request_resolve_user(&roles, change, &why);
     bool retires = error == 0 && change->kind == ROLES_USER_DELETE &&
-                   node_members_level(service->node) >= NODE_LEVEL_V0_3 &&
                    roles_find_user(&roles, change->user) != NULL &&
                    user_names_needs_entry(&roles, change->user);
     roles_deinit(&roles);

@@ -44,7 +44,5 @@ void handlers__fill_header(struct service *service, struct msg_response_header *
 int handlers__check_cluster(const struct service *service, uint64_t cluster_id) MUST_USE;
 /* The controllers' instance ID. `context` is the service. */
 uint64_t handlers__foundation(void *context);
-/* The newest level that every replica can read. */
-enum config_level handlers__members_level(const struct service *service);
 
 #endif

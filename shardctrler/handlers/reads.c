@@ -56,7 +56,6 @@ struct query_call {
     struct history_report report;
     bool with_moved;
     struct msg_known_config known;
-    enum roles_format format;
 };
 
 /* Redacts `config` for the caller. */
@@ -197,27 +196,25 @@ static uint32_t tell_quotas(struct service *service, struct buf *out)
 }
 
 /* `filter` is NULL for all rules. */
-static void reply_roles(struct service *service, struct rpc_call *call, enum roles_format format,
-                        const struct roles_filter *filter, int error)
+static void reply_roles(struct service *service, struct rpc_call *call,
+                        const struct roles_filter *filter, int error, const char *why)
 {
     struct msg_query_roles_response response = {0};
     struct buf roles = {0};
     struct buf uses = {0};
     struct buf bytes = {0};
-    handlers__fill_header(service, &response.header, error, NULL);
+    handlers__fill_header(service, &response.header, error, why);
     if (error == 0 && filter != NULL) {
         struct roles excerpt;
         config_machine_roles_excerpt(service->machine, filter, &excerpt);
-        roles_encode_for(&excerpt, format, &roles);
+        roles_encode(&excerpt, &roles);
         roles_deinit(&excerpt);
     } else if (error == 0) {
-        config_machine_roles(service->machine, format, &roles);
-    }
-    response.roles = buf_view(&roles);
-    if (error == 0 && filter == NULL && format >= ROLES_FORMAT_QUOTAS) {
+        config_machine_roles(service->machine, &roles);
         response.silent_groups = tell_quotas(service, &uses);
         response.quota_uses = buf_view(&uses);
     }
+    response.roles = buf_view(&roles);
     msg_query_roles_response_encode(&response, &bytes);
     rpc_call_outcome(call, error);
     rpc_call_reply(call, &bytes);
@@ -229,8 +226,8 @@ static void reply_roles(struct service *service, struct rpc_call *call, enum rol
 static void roles_serve(void *context, int error)
 {
     struct query_call *query = context;
-    reply_roles(query->service, query->call, query->format,
-                query->has_filter ? &query->filter : NULL, error);
+    reply_roles(query->service, query->call, query->has_filter ? &query->filter : NULL, error,
+                NULL);
     free(query);
 }
 
@@ -244,13 +241,13 @@ void handlers__handle_query_roles(void *context, struct rpc_call *call, struct b
     if (error == 0) {
         error = handlers__check_cluster(service, message.header.cluster_id);
     }
+    if (error == 0 && !message.with_rotations) {
+        reply_roles(service, call, NULL, ERR_UNSUPPORTED, ROLES_READER_TOO_OLD);
+        return;
+    }
     if (error == 0) {
         struct query_call *query = mem_calloc(1, sizeof(*query));
-        *query = (struct query_call){.service = service,
-                                     .call = call,
-                                     .format = roles_format_wanted(message.with_quotas,
-                                                                   message.with_credentials,
-                                                                   message.with_rotations)};
+        *query = (struct query_call){.service = service, .call = call};
         query->has_filter = roles_filter_of_request(request, &query->filter);
         error = node_read(service->node, roles_serve, query);
         if (error == 0) {
@@ -258,7 +255,7 @@ void handlers__handle_query_roles(void *context, struct rpc_call *call, struct b
         }
         free(query);
     }
-    reply_roles(service, call, ROLES_FORMAT_FIRST, NULL, error);
+    reply_roles(service, call, NULL, error, NULL);
 }
 
 /* A group's leader tells what it sees, and hears what all see together. */
@@ -303,7 +300,6 @@ void handlers__handle_share_quotas(void *context, struct rpc_call *call, struct 
 struct plan_call {
     struct service *service;
     struct rpc_call *call;
-    enum config_level level;
     enum config_command kind;
     struct blob *request;
 };
@@ -314,8 +310,8 @@ static void plan_serve(void *context, int error)
     struct config *config = NULL;
     char why[TEXT_BYTES_MAX] = "";
     if (error == 0) {
-        error = config_machine_plan(plan->service->machine, plan->level, plan->kind,
-                                    blob_view(plan->request), &config, why, sizeof(why));
+        error = config_machine_plan(plan->service->machine, plan->kind, blob_view(plan->request),
+                                    &config, why, sizeof(why));
     }
     reply_query(plan->service, plan->call, error, why[0] != '\0' ? why : NULL, config, NULL);
     config_free(config);
@@ -354,8 +350,6 @@ void handlers__handle_plan(void *context, struct rpc_call *call, struct bytes re
     *plan = (struct plan_call){
         .service = service,
         .call = call,
-        .level =
-            handlers__members_level(service), /* to which the change would raise the log first */
         .kind = command_of(message.change),
         .request = blob_copy(message.request),
     };

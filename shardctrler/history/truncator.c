@@ -2,7 +2,6 @@
 #include "shardctrler/history/truncator.h"
 
 #include "base/clock.h"
-#include "proto/node_level.h"
 #include "raft/runtime/node.h"
 #include <inttypes.h>
 #include <pthread.h>
@@ -70,9 +69,7 @@ static void propose(struct node *node, struct bytes reports)
 
 void truncator_lift_limit(struct node *node)
 {
-    if (node_members_level(node) >= NODE_LEVEL_V0_4) {
-        propose(node, BYTES_EMPTY);
-    }
+    propose(node, BYTES_EMPTY);
 }
 
 /* False: the last poll is too recent. */
@@ -95,7 +92,7 @@ static bool take_reports(struct truncator *truncator, struct buf *out)
 void truncator_poll(struct truncator *truncator, struct node *node)
 {
     struct buf reports = {0};
-    if (node_members_level(node) >= NODE_LEVEL_V0_4 && take_reports(truncator, &reports) &&
+    if (take_reports(truncator, &reports) &&
         config_machine_wants_truncation(truncator->machine, buf_view(&reports))) {
         propose(node, buf_view(&reports));
     }

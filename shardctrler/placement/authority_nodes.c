@@ -139,11 +139,6 @@ int authority_revoke_former(struct placement *placement, json_t *former, json_t 
     return error;
 }
 
-static bool is_finalized(const struct placement *placement)
-{
-    return node_members_level(placement->options.node) >= NODE_LEVEL_V0_4;
-}
-
 static json_int_t instance_of(const struct placement *placement)
 {
     return (json_int_t)node_foundation(placement->options.node);
@@ -174,7 +169,7 @@ int authority_pin_enrolled(struct placement *placement, const struct request *re
     json_t *pin = create_pin(bytes_of_string(json_text(request->reply, "certificate")), &parsed);
     json_t *hash = json_array_get(pin, 0);
     int error = 0;
-    if (is_finalized(placement) && !json_equal(hash, json_array_get(stored, 0))) {
+    if (!json_equal(hash, json_array_get(stored, 0))) {
         /* The request may be a clone's, so only a heartbeat replaces a pin. */
         bool is_first = stored == NULL && entry_of(authority->seen, node_id) == NULL;
         (void)json_object_set(json_object_get(authority->section, is_first ? "nodes" : "enrolled"),
@@ -217,7 +212,7 @@ static void append_name(struct buf *list, const char *address)
     }
 }
 
-/* gives the reply's `node_keys`; NULL: the nodes keep their lists. */
+/* gives the reply's `node_keys`. */
 static json_t *list_keys(const struct placement *placement)
 {
     const struct authority *authority = authority_of(placement);
@@ -226,10 +221,6 @@ static json_t *list_keys(const struct placement *placement)
         const struct topology_node *node = &placement->topology.nodes.items[i];
         const json_t *pin = json_object_get(entry_of(authority->seen, node->id), "pin");
         pin = pin != NULL ? pin : stored_pin(authority, node->id);
-        if (pin == NULL && !is_finalized(placement)) {
-            buf_deinit(&list);
-            return NULL;
-        }
         append_key(&list, json_array_get(pin, 0));
         append_key(&list, entry_of(json_object_get(authority->section, "enrolled"), node->id));
         if (pin == NULL || is_unconfirmed(placement, node->id)) {
@@ -248,7 +239,7 @@ static void add_keys(const struct placement *placement, struct request *request)
         authority->node_keys = list_keys(placement);
     }
     json_t *keys = authority->node_keys;
-    uint64_t epoch = is_finalized(placement) ? authority_epoch(placement) : 0;
+    uint64_t epoch = authority_epoch(placement);
     if (keys != NULL && (json_uint(request->body, "node_keys_epoch") != epoch ||
                          json_uint(request->body, "node_keys_crc") !=
                              crc32c_extend(0, json_string_value(keys), json_string_length(keys)))) {
@@ -352,7 +343,7 @@ void placement__tend_authority(struct placement *placement, struct request *requ
             (void)json_object_set_new(request->reply, "renewal_error", json_string(request->text));
         }
     }
-    if (now_ns - authority->tended_ns >= TEND_NS && is_finalized(placement)) {
+    if (now_ns - authority->tended_ns >= TEND_NS) {
         authority->tended_ns = now_ns;
         authority_retire_names(placement);
         if (update_pins(placement) == 0) {

@@ -83,21 +83,16 @@ void authority_advance(struct placement *placement, uint64_t now_ns)
 
 /* ---- commands ---- */
 
-static int begin(struct placement *placement, struct request *request, const struct issuer *next)
+static int begin(struct placement *placement, const struct issuer *next)
 {
     (void)json_object_update_new(placement->authority->section,
                                  json_pack("{s:s%, s:s%}", "other", next->certificate.data,
                                            next->certificate.size, "other_key", next->key.data,
                                            next->key.size));
-    int error = enter(placement, "trust");
-    return error != ERR_UNSUPPORTED
-               ? error
-               : placement__refuse(request, error,
-                                   "changing the CA needs version 0.4.0: upgrade all nodes, then "
-                                   "run 'shardctl upgrade finish'");
+    return enter(placement, "trust");
 }
 
-static int rotate(struct placement *placement, struct request *request)
+static int rotate(struct placement *placement)
 {
     if (!authority_is_in(authority_of(placement), "")) {
         return 0;
@@ -107,7 +102,7 @@ static int rotate(struct placement *placement, struct request *request)
     issuer_create_ca(placement__wall_ms(), &certificate, &key);
     /* A disk with the old key also has the tokens, which would yield certificates of the new CA. */
     placement->topology.tokens.count = 0;
-    int error = begin(placement, request, &(struct issuer){buf_view(&certificate), buf_view(&key)});
+    int error = begin(placement, &(struct issuer){buf_view(&certificate), buf_view(&key)});
     buf_deinit(&certificate);
     buf_deinit(&key);
     return error;
@@ -199,7 +194,7 @@ static int import(struct placement *placement, struct request *request)
         return error;
     }
     error = authority_add_records(placement, request, json_object_get(request->body, "issued"));
-    return error != 0 ? error : begin(placement, request, &next);
+    return error != 0 ? error : begin(placement, &next);
 }
 
 static int check_reissued(const struct placement *placement, struct request *request)
@@ -284,10 +279,10 @@ int authority_act(struct placement *placement, struct request *request)
     if (node != NULL) {
         return placement__refuse(request, ERR_UNSUPPORTED,
                                  "the cluster cannot change the CA of node %.100s, which runs with "
-                                 "--tls-ca or a version before 0.4.0",
+                                 "--tls-ca",
                                  node);
     }
-    return strcmp(action, "rotate") == 0        ? rotate(placement, request)
+    return strcmp(action, "rotate") == 0        ? rotate(placement)
            : strcmp(action, "exclude") == 0     ? exclude(placement, request)
            : strcmp(action, "import") == 0      ? import(placement, request)
            : strcmp(action, "import-lost") == 0 ? import_lost(placement, request)

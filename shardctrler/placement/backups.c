@@ -385,11 +385,7 @@ int placement__schedule_backups(struct placement *placement, struct request *req
     if (placement->backups != NULL) {
         placement->backups->candidates.count = 0;
     }
-    return error == ERR_UNSUPPORTED
-               ? placement__refuse(request, error,
-                                   "scheduled backups need version 0.4.0: upgrade all nodes, then "
-                                   "run 'shardctl upgrade finish'")
-               : error;
+    return error;
 }
 
 /* The address of a live node with this view of the marker, or NULL. */

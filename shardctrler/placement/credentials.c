@@ -26,7 +26,7 @@ void placement__read_roles(const struct placement *placement, struct roles *out)
 {
     struct buf bytes = {0};
     roles_init(out);
-    config_machine_roles(placement->options.machine, ROLES_FORMAT_NEWEST, &bytes);
+    config_machine_roles(placement->options.machine, &bytes);
     (void)!roles_decode(buf_view(&bytes), out); /* the state machine has just encoded them */
     buf_deinit(&bytes);
 }
@@ -374,7 +374,7 @@ static bool may_issue(const struct placement *placement, struct request *request
     return may;
 }
 
-/* Version 0.3.0 and plain TLS clients would take such a certificate for the node's. */
+/* Plain TLS clients would take such a certificate for the node's. */
 static bool names_a_node(const struct topology *topology, const char *name)
 {
     struct servers servers = {0};

@@ -97,15 +97,10 @@ static int read_node(struct request *request, struct topology_node *out)
 }
 
 /* A cluster that was run by hand keeps the replication factor of its largest group. */
-static int begin_topology(struct placement *placement, struct request *request)
+static int begin_topology(struct placement *placement)
 {
     struct topology *topology = &placement->topology;
     struct config *config = NULL;
-    if (node_members_level(placement->options.node) < NODE_LEVEL_V0_3) {
-        return placement__refuse(request, ERR_UNSUPPORTED,
-                                 "nodes need version 0.3.0: upgrade all servers, then run "
-                                 "'shardctl upgrade finish'");
-    }
     struct buf raise = {0};
     put_varint(&raise, CONFIG_LEVEL);
     int error = placement__propose(placement, CONFIG_COMMAND_RAISE, &raise);
@@ -172,7 +167,7 @@ int placement__register(struct placement *placement, struct request *request)
         return 0;
     }
     placement->is_stale = true; /* until the commit */
-    error = topology->cluster_uid == 0 ? begin_topology(placement, request) : 0;
+    error = topology->cluster_uid == 0 ? begin_topology(placement) : 0;
     error = error != 0 || !bootstraps ? error : placement__bootstrap(placement, request, &node);
     if (error != 0) {
         return error;

@@ -152,9 +152,6 @@ static void note_unfenced(struct placement *placement, const json_t *addresses, 
 
 void placement__relay_records(struct placement *placement, struct request *request)
 {
-    if (json_object_get(request->body, "nodes_crc") == NULL) {
-        return; /* version 0.3.0 */
-    }
     if (placement->records == NULL) {
         placement->records = json_object();
         placement->unfenced = json_object();

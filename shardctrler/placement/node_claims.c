@@ -94,10 +94,8 @@ void placement__confirm_claim(struct placement *placement, uint64_t node_id, uin
 static struct heartbeat_sender sender_of(const struct request *request)
 {
     struct heartbeat_sender sender = {.run_id = json_uint(request->body, "run")};
-    if (json_uint(request->body, "nonce") != 0) {
-        (void)snprintf(sender.connection, sizeof(sender.connection), "%s",
-                       rpc_call_peer(request->call));
-    }
+    (void)snprintf(sender.connection, sizeof(sender.connection), "%s",
+                   rpc_call_peer(request->call));
     return sender;
 }
 
@@ -113,8 +111,7 @@ static void take_answer(struct node_claim *claim, const struct node_probe *probe
     for (size_t i = 0; i < PROBE_NONCES; i++) {
         has_sent_it = has_sent_it || (probe->nonce != 0 && result->nonces[i] == probe->nonce);
     }
-    /* Versions before 0.4.0 do not say which run answers. */
-    if (result->run_id == 0 || (has_sent_it && result->run_id == probe->sender.run_id)) {
+    if (has_sent_it && result->run_id == probe->sender.run_id) {
         claim->confirmed = probe->sender;
     } else if (result->run_id != claim->confirmed.run_id) {
         claim->confirmed = (struct heartbeat_sender){.run_id = result->run_id};

@@ -92,12 +92,6 @@ int placement__propose(struct placement *placement, enum config_command kind, st
     return await(&waiter, error);
 }
 
-static bool is_finalized(const struct placement *placement)
-{
-    return placement->topology.has_format_2 ||
-           node_members_level(placement->options.node) >= NODE_LEVEL_V0_4;
-}
-
 json_t *placement__section(const struct placement *placement, enum topology_section section)
 {
     const struct buf *text = &placement->topology.sections[section];
@@ -109,9 +103,7 @@ int placement__set_section(struct placement *placement, enum topology_section se
                            const json_t *object)
 {
     char *text = json_dumps(object, JSON_COMPACT | JSON_SORT_KEYS);
-    int error = !is_finalized(placement)                                    ? ERR_UNSUPPORTED
-                : text == NULL || strlen(text) > TOPOLOGY_SECTION_BYTES_MAX ? ERR_TOO_LARGE
-                                                                            : 0;
+    int error = text == NULL || strlen(text) > TOPOLOGY_SECTION_BYTES_MAX ? ERR_TOO_LARGE : 0;
     if (error == 0) {
         placement->topology.sections[section].size = 0;
         buf_append_bytes(&placement->topology.sections[section], bytes_of_string(text));
@@ -130,7 +122,6 @@ int placement__commit_with(struct placement *placement, struct bytes edits)
     enum config_command kind =
         edits.size > 0 ? CONFIG_COMMAND_SET_TOPOLOGY_V0_5 : CONFIG_COMMAND_SET_TOPOLOGY;
     struct buf request = {0};
-    placement->topology.has_format_2 = is_finalized(placement);
     put_varint(&request, placement->version);
     if (edits.size > 0) {
         put_sized(&request, edits);
@@ -246,6 +237,13 @@ static int serve(struct placement *placement, struct request *request)
     uint64_t cluster_id = request->message.header.cluster_id;
     if (error == 0 && cluster_id != 0 && cluster_id != placement->options.cluster_id) {
         error = ERR_WRONG_CLUSTER;
+    }
+    /* A node names its version when it enrolls and in each heartbeat. There were none before 0.3. */
+    if (error == 0 && strncmp(json_text(request->body, "version"), "0.3.", 4) == 0) {
+        return placement__refuse(request, ERR_UNSUPPORTED,
+                                 "a node of version 0.3 cannot run in this cluster; install "
+                                 "version " SHARDKV_VERSION
+                                 " on its machine, and restart the node");
     }
     error = error != 0 ? error : prepare(placement);
     if (error == 0 && placement->topology.nodes.count == 0 &&

@@ -48,7 +48,7 @@ struct heartbeat {
 /* The process that sent a heartbeat, and its connection. */
 struct heartbeat_sender {
     uint64_t run_id;     /* 0: none */
-    char connection[96]; /* rpc_call_peer; "" for versions before 0.4.0, which send no nonce */
+    char connection[96]; /* rpc_call_peer */
 };
 
 /* Which process counts as a node: node_claims.c. */
@@ -125,7 +125,7 @@ int placement__commit(struct placement *placement) MUST_USE;
 int placement__commit_with(struct placement *placement, struct bytes edits) MUST_USE;
 /* gives a copy; an empty object if the section was never set. */
 json_t *placement__section(const struct placement *placement, enum topology_section section);
-/* The caller commits. ERR_UNSUPPORTED until the upgrade to 0.4.0 is finalized; ERR_TOO_LARGE. */
+/* The caller commits. May return ERR_TOO_LARGE. */
 int placement__set_section(struct placement *placement, enum topology_section section,
                            const json_t *object) MUST_USE;
 /* Proposes a command and waits for its result. takes the memory of `request`. */

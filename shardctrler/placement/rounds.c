@@ -76,7 +76,6 @@ void placement__observe(struct placement *placement)
     placement->view.instance_id = node_foundation(placement->options.node);
     placement->view.shard_count = placement->config->map->hash_count;
     placement->view.range_count = placement->config->shard_count - placement->view.shard_count;
-    placement->view.is_upgrading = node_members_level(placement->options.node) < NODE_LEVEL_V0_4;
     observe_nodes(placement, placement->view_ns);
     const struct observer_input input = {&placement->topology, placement->config,
                                          &status.raft.membership, placement->view.now_ms};

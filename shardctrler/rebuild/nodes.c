@@ -191,7 +191,6 @@ static void create_ca(struct topology *topology, const char *trusted)
     buf_clear(text);
     json_append(section, text);
     json_decref(section);
-    topology->has_format_2 = true;
 }
 
 int rebuild__topology(struct rebuild *rebuild, const struct config *config,

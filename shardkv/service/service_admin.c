@@ -423,15 +423,9 @@ int service__add_status(struct kv_service *service, struct rpc_server *server)
 
 /* ---- users and roles ---- */
 
-struct roles_output {
-    enum roles_format format;
-    struct buf *bytes;
-};
-
-static void encode_roles(void *context, const struct roles *roles)
+static void encode_roles(void *bytes, const struct roles *roles)
 {
-    const struct roles_output *output = context;
-    roles_encode_for(roles, output->format, output->bytes);
+    roles_encode(roles, bytes);
 }
 
 static void handle_known_roles(void *context, struct rpc_call *call, struct bytes request,
@@ -444,13 +438,13 @@ static void handle_known_roles(void *context, struct rpc_call *call, struct byte
     struct buf bytes = {0};
     int error = msg_query_roles_request_decode(request, &message);
     error = error != 0 ? error : service__check_cluster(service, message.header.cluster_id);
+    bool is_too_old = error == 0 && !message.with_rotations;
+    error = is_too_old ? ERR_UNSUPPORTED : error;
     if (error == 0 && service->options.auth != NULL) {
-        struct roles_output output = {
-            roles_format_wanted(true, message.with_credentials, message.with_rotations), &roles};
-        auth_read_roles(service->options.auth, encode_roles, &output);
+        auth_read_roles(service->options.auth, encode_roles, &roles);
     }
     struct msg_query_roles_response response = {.roles = buf_view(&roles)};
-    msg_response_header_set(&response.header, error, NULL);
+    msg_response_header_set(&response.header, error, is_too_old ? ROLES_READER_TOO_OLD : NULL);
     msg_query_roles_response_encode(&response, &bytes);
     rpc_call_outcome(call, error);
     rpc_call_reply(call, &bytes);

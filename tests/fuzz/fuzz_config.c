@@ -68,7 +68,7 @@ static struct config *change(const struct config *config, struct reader *input)
             draw_group(input, &groups[i]);
         }
         error =
-            transition_join(REBALANCE_RULES_HELD, config, groups, count, &next, why, sizeof(why));
+            transition_join(config, groups, count, &next, why, sizeof(why));
         break;
     }
     case 1: {
@@ -77,7 +77,7 @@ static struct config *change(const struct config *config, struct reader *input)
         for (size_t i = 0; i < count; i++) {
             ids[i] = fuzz_choice(input, 8);
         }
-        error = transition_leave(REBALANCE_RULES_HELD, config, ids, count,
+        error = transition_leave(config, ids, count,
                                  fuzz_choice(input, 2) == 1, &next, why, sizeof(why));
         break;
     }
@@ -325,9 +325,9 @@ static struct config *seed_config(uint64_t number)
             group.replicas[0].id = i;
             error = transition_update_members(config, &group, 0, &next, why, sizeof(why));
         } else {
-            error = listed ? transition_leave(REBALANCE_RULES_HELD, config, &id, 1, true, &next,
+            error = listed ? transition_leave(config, &id, 1, true, &next,
                                               why, sizeof(why))
-                           : transition_join(REBALANCE_RULES_HELD, config, &group, 1, &next, why,
+                           : transition_join(config, &group, 1, &next, why,
                                              sizeof(why));
         }
         if (error != 0) {

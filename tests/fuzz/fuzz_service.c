@@ -427,7 +427,8 @@ static void seed_controller(const char *method, struct buf *out)
         struct bytes view = buf_view(&config);
         header.sequence = 5;
         msg_restore_request_encode(
-            &(struct msg_restore_request){.header = header, .config_count = 1, .configs = &view},
+            &(struct msg_restore_request){
+                .header = header, .keeps_ranges = true, .config_count = 1, .configs = &view},
             out);
         config_free(saved);
         buf_deinit(&config);
@@ -435,8 +436,9 @@ static void seed_controller(const char *method, struct buf *out)
         msg_query_request_encode(&(struct msg_query_request){.header = header, .latest = true},
                                  out);
     } else if (IS(METHOD_CONTROLLER_WATCH)) {
-        msg_watch_request_encode(
-            &(struct msg_watch_request){.cluster_id = CLUSTER, .with_roles = true}, out);
+        const struct msg_watch_request request = {
+            .cluster_id = CLUSTER, .with_roles = true, .with_rotations = true};
+        msg_watch_request_encode(&request, out);
     } else if (IS(METHOD_CONTROLLER_GRANTS)) {
         msg_grant_request_encode(&(struct msg_grant_request){.name_count = 3,
                                                              .names = {1, 2, 1},
@@ -447,7 +449,8 @@ static void seed_controller(const char *method, struct buf *out)
             .header = header, .change = {.kind = ROLES_USER_ADD, .user = "alice"}};
         msg_change_roles_request_encode(&request, out);
     } else if (IS(METHOD_CONTROLLER_QUERY_ROLES) || IS(METHOD_ADMIN_KNOWN_ROLES)) {
-        msg_query_roles_request_encode(&(struct msg_query_roles_request){.header = header}, out);
+        msg_query_roles_request_encode(
+            &(struct msg_query_roles_request){.header = header, .with_rotations = true}, out);
     }
 }
 

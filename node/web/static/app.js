@@ -6,7 +6,7 @@
  *   clock_offset_ms: number, certificate_expires_at_ms: number}} Vitals
  * @typedef {{name: string, zone: string, version: string, cores: number, memory_bytes: number, disk_free_bytes: number,
  *   state: string, mode: string, silent_ms: number, replicas: number, leaders: number, bytes: number, controller: boolean,
- *   stop_blocker: string, fitness?: string, problems?: {signal: string, text: string}[], vitals?: Vitals | null}} Machine
+ *   stop_blocker: string, fitness: string, problems?: {signal: string, text: string}[], vitals?: Vitals | null}} Machine
  * @typedef {{id: number, address: string, node: string, role: string, up: boolean, unfit?: boolean}} Replica
  * @typedef {{id: number, health: string, shards: number, keys: number, bytes: number, replicas?: Replica[]}} Group
  * @typedef {{id: number, group: number, kind: string, step: string, reason: string, reason_text: string, from: string,
@@ -216,8 +216,8 @@ function table(id, { empty, limit }, columns) {
   };
 }
 
-/** @param {Machine} node a controller of 0.3.0 reports no fitness */
-const isFit = (node) => node.state === 'up' && (node.fitness ?? 'fit') === 'fit';
+/** @param {Machine} node */
+const isFit = (node) => node.state === 'up' && node.fitness === 'fit';
 
 /** @param {Machine} node */
 function verdictBadges(node) {
@@ -225,7 +225,7 @@ function verdictBadges(node) {
   if (node.problems?.length) {
     return node.problems.map(({ signal, text }) => Object.assign(badge(`unfit: ${words(signal)}`, 'bad'), { title: text }));
   }
-  return [badge(node.fitness ?? 'up', isFit(node) ? 'good' : 'warn')];
+  return [badge(node.fitness, isFit(node) ? 'good' : 'warn')];
 }
 
 /**

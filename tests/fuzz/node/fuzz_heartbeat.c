@@ -215,9 +215,11 @@ bool fuzz_seed(uint32_t index, struct buf *out)
 {
     static const char *const seeds[] = {
         RESPONSE("'controllers':[{'id':1,'address':'a.test:7402','leader':true}],"
+                 "'live_neighbors':[],"
                  "'neighbors':['c.test:7400','[::1]:7400'],'repair_bytes_per_s':1000"),
         RESPONSE("'replicas':[{'group':1,'id':2,'port':49,'peers':'2=a.test:7449'}]")
             RESPONSE("'delete':[{'group':1,'id':2}],'attention':'its replica has no leader'"),
+        RESPONSE("'neighbors':[]"),
         RESPONSE("'instance_id':5") RESPONSE("'instance_id':-6") RESPONSE("'instance_id':5"),
         RESPONSE("'certificate_ttl_ms':9000,'ca':'c','certificate':'n'")
             RESPONSE("'renewal_error':'no CA'"),

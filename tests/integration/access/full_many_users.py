@@ -75,7 +75,7 @@ class ManyUsers(unittest.TestCase):
         channel = self.enterContext(grpc.secure_channel(controller_leader(cluster), credentials, [("grpc.enable_http_proxy", 0)]))
         requests = queue.Queue()
         self.addCleanup(requests.put, None)
-        requests.put(field(3, 1) + field(4, 1) + field(38, 2))  # latest_only, with_roles, ROLES_READER_DELTAS
+        requests.put(field(3, 1) + field(4, 1) + field(37, 1) + field(38, 2))  # latest_only, with_roles, with_rotations, deltas
         responses = channel.stream_stream("/shardkv.v1.Controller/Watch")(iter(requests.get, None), timeout=120)
         rules = filter(None, (fields(response).get(3) for response in responses))
         are_deltas = []

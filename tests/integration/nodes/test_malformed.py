@@ -121,6 +121,10 @@ class Malformed(NodesTest):
                     "secret_key": {"encryption": "00" * 32}}
         send(self.admin, "ChangeNodes", {"action": "schedule-backups"}, schedule=schedule)
         self.assertEqual(self.admin("Controller/ChangeNodes", {"action": "schedule-backups", "schedule": schedule}).code, 0)
+        for method in ("Heartbeat", "Enroll"):
+            reply = self.node(f"Controller/{method}", self.other | {"version": "0.3.0"})
+            self.assertIn("a node of version 0.3 cannot run in this cluster; install version", str(reply.text))
+            self.assertEqual((reply.body, len(self.nodes.report()["nodes"])), ({}, 1))
         self.assertEqual(self.node("Controller/Heartbeat", self.other).code, 0)
         numbers = ("disk_reserve_bytes", "sync_us", "memory_stall_percent", "certificate_expires_at_ms", "cpu_percent",
                    "memory_used_bytes", "wall_ms")

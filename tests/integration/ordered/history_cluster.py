@@ -68,7 +68,7 @@ class HistoryCluster(Cluster):
         first, last = self.latest(), self.latest()
         last.number = number
         last.sources[:] = last.owners
-        answer = self.call("Restore", configs=[first, last], replaces=first.number)
+        answer = self.call("Restore", configs=[first, last], replaces=first.number, keeps_ranges=True)
         assert answer.config_number == number, answer
 
     def lengthen(self, count):

@@ -37,9 +37,10 @@ PATHS = ("/", "/app.js", "/style.css", "/report.json")
 
 
 def example_report(node_count: int = 5, group_count: int = 4) -> dict:
-    """A cluster whose last machine is dead, with only the fields of release 0.3.0."""
+    """A cluster whose last machine is dead."""
     names = [f"10.0.{i // 250}.{i % 250 + 1}:7000" for i in range(node_count)]
-    nodes = [{"name": name, "zone": f"zone-{'abc'[i % 3]}", "version": "0.3.0", "cores": 16, "memory_bytes": 64 * GIB,
+    nodes = [{"name": name, "zone": f"zone-{'abc'[i % 3]}", "version": "0.4.0", "fitness": "fit", "cores": 16,
+              "memory_bytes": 64 * GIB,
               "disk_free_bytes": (800 - i % 9 * 31) * GIB, "state": "up", "mode": "active", "silent_ms": 200, "replicas": 3,
               "leaders": 1, "bytes": (40 + i % 7) * GIB, "controller": i < 3, "stop_blocker": ""} for i, name in enumerate(names)]
     nodes[-1].update(state="dead", silent_ms=400_000, leaders=0)

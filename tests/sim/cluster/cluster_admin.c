@@ -284,6 +284,7 @@ uint64_t cluster_restore(struct cluster *cluster, struct config *const *configs,
     }
     struct msg_restore_request request = {.header = admin_header(cluster->admin),
                                           .replaces = replaces,
+                                          .keeps_ranges = true,
                                           .config_count = (uint32_t)count,
                                           .configs = views};
     struct buf bytes = {0};

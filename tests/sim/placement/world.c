@@ -13,7 +13,6 @@ void world_init(struct world *world)
     world->idle_step_ms = SECOND;
     world->machines = mem_calloc(MACHINES_MAX, sizeof(struct machine));
     topology_init(&world->topology);
-    world->topology.has_format_2 = true;
 }
 
 void world_deinit(struct world *world)

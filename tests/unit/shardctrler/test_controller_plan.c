@@ -1,5 +1,5 @@
 /* Controller.Plan through the service's own handlers: a plan is what the change then does, it is
- * refused as the change is, and it leaves nothing in the log. */
+ * refused as the change is, and it leaves nothing in the log. Also the refusal of old clients. */
 #include "config_test.h"
 
 #include "fuzz/service_host.h"
@@ -218,23 +218,18 @@ static void change_everything(struct fixture *fixture)
     DO(JOIN, join(2, 1));
 }
 
-static void test_plan_is_what_the_change_then_does_at_both_levels(void **state)
+static void test_plan_is_what_the_change_then_does(void **state)
 {
     struct fixture *fixture = *state;
     create(fixture);
-    DO(JOIN, join(1, 3));
-    change_everything(fixture);
-    assert_int_equal(config_machine_level(fixture->machine), CONFIG_LEVEL_V0_1);
-    /* The next change raises the log first: its plan must know that, and not do it. */
-    fixture->node.members_level = NODE_LEVEL_V0_2;
-    struct buf request = join(4, 1);
+    /* The first change raises the log: its plan must know that, and not do it. */
+    struct buf request = join(1, 3);
     struct msg_query_response planned = plan(fixture, MSG_CHANGE_JOIN, buf_view(&request));
     assert_int_equal(config_machine_level(fixture->machine), CONFIG_LEVEL_V0_1);
-    assert_int_equal(config_find_group(planned.config, 4)->foundation, 0xf00d + 4);
+    assert_int_equal(config_find_group(planned.config, 3)->foundation, 0xf00d + 3);
     msg_query_response_deinit(&planned);
     check_done_as_planned(fixture, MSG_CHANGE_JOIN, &request);
     assert_int_equal(config_machine_level(fixture->machine), CONFIG_LEVEL_V0_2);
-    DO(LEAVE, leave(4, 1, false));
     change_everything(fixture);
 }
 
@@ -272,11 +267,87 @@ static void test_plan_of_another_cluster_or_of_no_change_is_refused(void **state
     buf_deinit(&bytes);
 }
 
+static void test_restore_of_an_old_client_is_refused(void **state)
+{
+    struct fixture *fixture = *state;
+    struct config *saved = config_create(9, SHARDS);
+    struct buf config = {0};
+    create(fixture);
+    config_encode(saved, &config);
+    struct bytes view = buf_view(&config);
+    for (int is_current = 0; is_current <= 1; is_current++) {
+        const struct msg_restore_request request = {
+            .config_count = 1, .configs = &view, .keeps_ranges = is_current};
+        struct msg_change_response response = {0};
+        struct buf bytes = {0};
+        msg_restore_request_encode(&request, &bytes);
+        struct bytes answer = call(fixture, METHOD_CONTROLLER_RESTORE, buf_view(&bytes));
+        assert_int_equal(msg_change_response_decode(answer, &response), 0);
+        assert_int_equal(response.header.error, is_current ? 0 : ERR_UNSUPPORTED);
+        assert_int_equal(strstr(response.header.message, "0.4.0 or later") == NULL, is_current);
+        assert_int_equal(config_machine_latest_number(fixture->machine), is_current ? 9 : 0);
+        buf_deinit(&bytes);
+    }
+    buf_deinit(&config);
+    config_free(saved);
+}
+
+static void test_roles_query_of_an_old_client_is_refused(void **state)
+{
+    struct fixture *fixture = *state;
+    create(fixture);
+    for (int is_current = 0; is_current <= 1; is_current++) {
+        const struct msg_query_roles_request request = {
+            .with_quotas = true, .with_credentials = true, .with_rotations = is_current};
+        struct msg_query_roles_response response = {0};
+        struct buf bytes = {0};
+        msg_query_roles_request_encode(&request, &bytes);
+        struct bytes answer = call(fixture, METHOD_CONTROLLER_QUERY_ROLES, buf_view(&bytes));
+        assert_int_equal(msg_query_roles_response_decode(answer, &response), 0);
+        assert_int_equal(response.header.error, is_current ? 0 : ERR_UNSUPPORTED);
+        assert_int_equal(strstr(response.header.message, "0.4.0 or later") == NULL, is_current);
+        assert_int_equal(response.roles.size > 0, is_current);
+        buf_deinit(&bytes);
+    }
+}
+
+static void test_roles_watch_of_an_old_server_is_refused(void **state)
+{
+    struct fixture *fixture = *state;
+    uint32_t method = 0;
+    create(fixture);
+    while (strcmp(fixture->server.methods[method].name, METHOD_CONTROLLER_WATCH) != 0) {
+        method++;
+    }
+    for (int is_current = 0; is_current <= 1; is_current++) {
+        const struct msg_watch_request request = {.with_roles = true,
+                                                  .with_quotas = true,
+                                                  .with_credentials = true,
+                                                  .with_rotations = is_current};
+        struct msg_watch_response response = {0};
+        struct buf bytes = {0};
+        struct rpc_stream *stream = service_host_open(&fixture->server, method, keep_answer);
+        msg_watch_request_encode(&request, &bytes);
+        (void)service_host_message(stream, buf_view(&bytes));
+        assert_int_equal(msg_watch_response_decode(buf_view(&last_answer), &response), 0);
+        assert_int_equal(response.header.error, is_current ? 0 : ERR_UNSUPPORTED);
+        assert_int_equal(strstr(response.header.message, "0.4.0 or later") == NULL, is_current);
+        assert_int_equal(response.config != NULL, is_current);
+        msg_watch_response_deinit(&response);
+        service_host_close(stream);
+        buf_deinit(&bytes);
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test_setup_teardown(test_plan_is_what_the_change_then_does_at_both_levels,
-                                        setup, teardown),
+        cmocka_unit_test_setup_teardown(test_plan_is_what_the_change_then_does, setup, teardown),
+        cmocka_unit_test_setup_teardown(test_restore_of_an_old_client_is_refused, setup, teardown),
+        cmocka_unit_test_setup_teardown(test_roles_query_of_an_old_client_is_refused, setup,
+                                        teardown),
+        cmocka_unit_test_setup_teardown(test_roles_watch_of_an_old_server_is_refused, setup,
+                                        teardown),
         cmocka_unit_test_setup_teardown(test_plan_is_refused_as_the_change_is, setup, teardown),
         cmocka_unit_test_setup_teardown(test_plan_of_another_cluster_or_of_no_change_is_refused,
                                         setup, teardown),

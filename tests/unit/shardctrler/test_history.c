@@ -24,10 +24,10 @@ static struct config *random_next(struct rng *rng, const struct config *config)
         error = transition_update_members(config, &members, 0, &next, why, sizeof(why));
     } else if (group == NULL || group->departed) {
         struct config_group fresh = test_group(id);
-        error = transition_join(REBALANCE_RULES_HELD, config, &fresh, 1, &next, why, sizeof(why));
+        error = transition_join(config, &fresh, 1, &next, why, sizeof(why));
     } else if (rng_chance(rng, 1, 2)) {
         error =
-            transition_leave(REBALANCE_RULES_HELD, config, &id, 1, true, &next, why, sizeof(why));
+            transition_leave(config, &id, 1, true, &next, why, sizeof(why));
     } else {
         error =
             transition_move(config, (uint32_t)rng_below(rng, SHARDS), id, &next, why, sizeof(why));

@@ -133,8 +133,8 @@ static void test_departed_group_pins_its_configs_until_its_data_has_moved(void *
     uint64_t left = move(history, 3, 2);
     struct config *next = NULL;
     char why[TEXT_BYTES_MAX];
-    assert_int_equal(transition_leave(REBALANCE_RULES_HELD, history_latest(history),
-                                      (const uint64_t[]){3}, 1, false, &next, why, sizeof(why)),
+    assert_int_equal(transition_leave(history_latest(history), (const uint64_t[]){3}, 1, false,
+                                      &next, why, sizeof(why)),
                      0);
     assert_int_equal(history_append(history, next), 0);
     churn(history, LONG);

@@ -28,9 +28,9 @@ static struct config *change(const struct config *config, uint64_t join, uint64_
                                  : leave != 0 ? CONFIG_JOB_LEAVE
                                               : CONFIG_JOB_MOVE;
     int error =
-        join != 0 ? transition_join(REBALANCE_RULES_HELD, done, &group, 1, &next, why, sizeof(why))
+        join != 0 ? transition_join(done, &group, 1, &next, why, sizeof(why))
         : leave != 0
-            ? transition_leave(REBALANCE_RULES_HELD, done, &leave, 1, true, &next, why, sizeof(why))
+            ? transition_leave(done, &leave, 1, true, &next, why, sizeof(why))
             : transition_move(done, (uint32_t)shard, to, &next, why, sizeof(why));
     config_free(done);
     if (error != 0) {

@@ -61,7 +61,7 @@ static void test_rebalance_random_owners_is_balanced_with_fewest_moves(void **st
             before[i] = after[i] = rng_below(&rng, id + 2); /* 0, members, strangers */
             sources[i] = rng_below(&rng, id + 2);
         }
-        rebalance(REBALANCE_RULES_HELD, after, sources, shards, groups, count);
+        rebalance(after, sources, shards, groups, count);
 
         uint32_t least = UINT32_MAX, most = 0, moved = 0, sum = 0;
         for (size_t i = 0; i < count; i++) {
@@ -87,8 +87,8 @@ static void test_rebalance_same_input_gives_same_output(void **state)
     uint64_t b[10];
     const uint64_t none[10] = {0};
     memcpy(b, a, sizeof(b));
-    rebalance(REBALANCE_RULES_HELD, a, none, 10, groups, 3);
-    rebalance(REBALANCE_RULES_HELD, b, none, 10, groups, 3);
+    rebalance(a, none, 10, groups, 3);
+    rebalance(b, none, 10, groups, 3);
     assert_memory_equal(a, b, sizeof(a));
     /* Pinned: replicas of two versions must agree. */
     const uint64_t expected[10] = {5, 5, 5, 5, 3, 3, 9, 9, 3, 9};
@@ -100,7 +100,7 @@ static void test_rebalance_without_groups_owns_nothing(void **state)
     (void)state;
     uint64_t owners[3] = {1, 2, 0};
     const uint64_t none[3] = {0};
-    rebalance(REBALANCE_RULES_HELD, owners, none, 3, NULL, 0);
+    rebalance(owners, none, 3, NULL, 0);
     for (int i = 0; i < 3; i++) {
         assert_int_equal(owners[i], 0);
     }
@@ -112,7 +112,7 @@ static void test_rebalance_unowned_shard_goes_back_to_its_data(void **state)
     const uint64_t groups[] = {1, 2};
     uint64_t owners[4] = {0, 0, 0, 0};
     const uint64_t sources[4] = {2, 1, 2, 1};
-    rebalance(REBALANCE_RULES_HELD, owners, sources, 4, groups, 2);
+    rebalance(owners, sources, 4, groups, 2);
     assert_memory_equal(owners, sources, sizeof(owners));
 }
 
@@ -124,11 +124,8 @@ static void test_rebalance_gives_the_odd_shard_to_who_holds_it(void **state)
     const uint64_t groups[] = {1, 2};
     uint64_t owners[7] = {0};
     const uint64_t sources[7] = {2, 1, 2, 1, 2, 1, 2};
-    rebalance(REBALANCE_RULES_HELD, owners, sources, 7, groups, 2);
+    rebalance(owners, sources, 7, groups, 2);
     assert_memory_equal(owners, sources, sizeof(owners));
-    uint64_t then[7] = {0}; /* logs of former times are read by the rules of then */
-    rebalance(REBALANCE_RULES_FIRST, then, sources, 7, groups, 2);
-    assert_int_equal(count_of(then, 7, 1), 4);
 }
 
 static void test_rebalance_more_groups_than_shards_leaves_some_empty(void **state)
@@ -137,7 +134,7 @@ static void test_rebalance_more_groups_than_shards_leaves_some_empty(void **stat
     const uint64_t groups[] = {1, 2, 3, 4};
     uint64_t owners[2] = {4, 4};
     const uint64_t none[2] = {0};
-    rebalance(REBALANCE_RULES_HELD, owners, none, 2, groups, 4);
+    rebalance(owners, none, 2, groups, 4);
     assert_int_equal(owners[0], 4);
     assert_int_equal(owners[1], 1);
 }

@@ -21,7 +21,7 @@ static void join(struct config **config, uint64_t id)
     char why[256];
     struct config_group group = test_group(id);
     struct config *next = NULL;
-    int error = transition_join(REBALANCE_RULES_HELD, *config, &group, 1, &next, why, sizeof(why));
+    int error = transition_join(*config, &group, 1, &next, why, sizeof(why));
     step(config, error, next);
     test_check_balanced(*config);
 }
@@ -31,7 +31,7 @@ static void leave(struct config **config, uint64_t id, bool force)
     char why[256];
     struct config *next = NULL;
     int error =
-        transition_leave(REBALANCE_RULES_HELD, *config, &id, 1, force, &next, why, sizeof(why));
+        transition_leave(*config, &id, 1, force, &next, why, sizeof(why));
     step(config, error, next);
     test_check_balanced(*config);
 }
@@ -184,7 +184,7 @@ static void test_join_bad_input_is_refused_with_a_reason(void **state)
     for (size_t i = 0; i < sizeof(refusals) / sizeof(refusals[0]); i++) {
         char why[256] = "";
         struct config *next = NULL;
-        int error = transition_join(REBALANCE_RULES_HELD, config, refusals[i].groups,
+        int error = transition_join(config, refusals[i].groups,
                                     refusals[i].count, &next, why, sizeof(why));
         assert_int_equal(error, refusals[i].error);
         assert_null(next);
@@ -207,11 +207,11 @@ static void test_join_over_the_table_is_refused(void **state)
     }
     char why[256];
     struct config *next = NULL;
-    assert_int_equal(transition_join(REBALANCE_RULES_HELD, config, groups, GROUPS_MAX + 1, &next,
+    assert_int_equal(transition_join(config, groups, GROUPS_MAX + 1, &next,
                                      why, sizeof(why)),
                      ERR_TABLE_FULL);
     assert_int_equal(
-        transition_join(REBALANCE_RULES_HELD, config, groups, GROUPS_MAX, &next, why, sizeof(why)),
+        transition_join(config, groups, GROUPS_MAX, &next, why, sizeof(why)),
         0);
     config_free(next);
     config_free(config);
@@ -227,17 +227,17 @@ static void test_leave_and_move_bad_input_is_refused(void **state)
     char why[256];
     struct config *next = NULL;
     const uint64_t stranger = 7, twice[2] = {1, 1}, all[2] = {1, 2};
-    assert_int_equal(transition_leave(REBALANCE_RULES_HELD, config, &stranger, 1, false, &next, why,
+    assert_int_equal(transition_leave(config, &stranger, 1, false, &next, why,
                                       sizeof(why)),
                      ERR_GROUP_UNKNOWN);
     assert_int_equal(
-        transition_leave(REBALANCE_RULES_HELD, config, twice, 2, false, &next, why, sizeof(why)),
+        transition_leave(config, twice, 2, false, &next, why, sizeof(why)),
         ERR_INVALID);
     assert_int_equal(
-        transition_leave(REBALANCE_RULES_HELD, config, all, 2, false, &next, why, sizeof(why)),
+        transition_leave(config, all, 2, false, &next, why, sizeof(why)),
         ERR_LAST_GROUP);
     assert_int_equal(
-        transition_leave(REBALANCE_RULES_HELD, config, NULL, 0, false, &next, why, sizeof(why)),
+        transition_leave(config, NULL, 0, false, &next, why, sizeof(why)),
         ERR_INVALID);
     assert_int_equal(transition_move(config, SHARDS, 1, &next, why, sizeof(why)), ERR_SHARD_RANGE);
     assert_non_null(strstr(why, "0 to 9"));
@@ -385,7 +385,7 @@ static void test_another_group_under_a_listed_id_is_refused(void **state)
     struct config_group group = test_group(3);
     group.foundation = 0xf00d;
     assert_int_equal(
-        transition_join(REBALANCE_RULES_HELD, config, &group, 1, &next, why, sizeof(why)), 0);
+        transition_join(config, &group, 1, &next, why, sizeof(why)), 0);
     config_free(config);
     config = next;
     assert_int_equal(config->groups[0].foundation, 0xf00d);
@@ -395,7 +395,7 @@ static void test_another_group_under_a_listed_id_is_refused(void **state)
     other.members_index = 9;
     other.replicas[0].id = 7;
     assert_int_equal(
-        transition_join(REBALANCE_RULES_HELD, config, &other, 1, &next, why, sizeof(why)),
+        transition_join(config, &other, 1, &next, why, sizeof(why)),
         ERR_GROUP_EXISTS);
     assert_keywords(why, "another group");
     assert_non_null(strstr(why, "000000000000f00d"));
@@ -407,12 +407,12 @@ static void test_another_group_under_a_listed_id_is_refused(void **state)
     /* It has left, and nobody else has its shards: who comes in its place would have nothing. */
     const uint64_t id = 3;
     assert_int_equal(
-        transition_leave(REBALANCE_RULES_HELD, config, &id, 1, true, &next, why, sizeof(why)), 0);
+        transition_leave(config, &id, 1, true, &next, why, sizeof(why)), 0);
     assert_true(config_find_group(next, 3)->departed);
     assert_int_equal(config_find_group(next, 3)->foundation, 0xf00d);
     struct config *unowned = next;
     assert_int_equal(
-        transition_join(REBALANCE_RULES_HELD, unowned, &other, 1, &next, why, sizeof(why)),
+        transition_join(unowned, &other, 1, &next, why, sizeof(why)),
         ERR_GROUP_EXISTS);
     assert_keywords(why, "that left & only copy");
     config_free(unowned);
@@ -420,15 +420,15 @@ static void test_another_group_under_a_listed_id_is_refused(void **state)
     /* Others have taken them: the id is free. */
     group = test_group(4);
     assert_int_equal(
-        transition_join(REBALANCE_RULES_HELD, config, &group, 1, &next, why, sizeof(why)), 0);
+        transition_join(config, &group, 1, &next, why, sizeof(why)), 0);
     config_free(config);
     config = next;
     assert_int_equal(
-        transition_leave(REBALANCE_RULES_HELD, config, &id, 1, true, &next, why, sizeof(why)), 0);
+        transition_leave(config, &id, 1, true, &next, why, sizeof(why)), 0);
     config_free(config);
     config = next;
     assert_int_equal(
-        transition_join(REBALANCE_RULES_HELD, config, &other, 1, &next, why, sizeof(why)), 0);
+        transition_join(config, &other, 1, &next, why, sizeof(why)), 0);
     assert_int_equal(config_find_group(next, 3)->foundation, 0xbad);
     assert_false(config_find_group(next, 3)->departed);
     config_free(next);
@@ -444,7 +444,7 @@ static void test_update_members_fills_in_a_foundation_once(void **state)
     struct config *next = NULL;
     struct config_group group = test_group(3);
     assert_int_equal(
-        transition_join(REBALANCE_RULES_HELD, empty, &group, 1, &config, why, sizeof(why)), 0);
+        transition_join(empty, &group, 1, &config, why, sizeof(why)), 0);
     group.foundation = 0xf00d;
     group.members_index = 1;
     assert_int_equal(transition_update_members(config, &group, 0, &next, why, sizeof(why)), 0);
@@ -520,7 +520,7 @@ static void test_departed_group_is_given_nothing(void **state)
     assert_int_equal(transition_move(config, 0, left, &next, why, sizeof(why)), ERR_GROUP_UNKNOWN);
     assert_keywords(why, "group 1 & not in & config 3");
     assert_int_equal(
-        transition_leave(REBALANCE_RULES_HELD, config, &left, 1, true, &next, why, sizeof(why)),
+        transition_leave(config, &left, 1, true, &next, why, sizeof(why)),
         ERR_GROUP_UNKNOWN);
     config_free(config);
 }

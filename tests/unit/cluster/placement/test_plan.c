@@ -262,13 +262,6 @@ static void test_ranges_allow_more_groups_than_hash_shards(void **state)
     assert_int_equal(groups_on_large_nodes(4), 20);
 }
 
-static void test_upgrade_keeps_the_former_limits(void **state)
-{
-    (void)state;
-    scene.view.is_upgrading = true;
-    assert_int_equal(groups_on_large_nodes(64), 12);
-}
-
 static void test_group_is_not_created_without_a_port_for_each_replica(void **state)
 {
     (void)state;
@@ -497,7 +490,6 @@ int main(void)
         CASE(test_groups_grow_to_one_for_each_shard),
         CASE(test_groups_of_few_shards_stay_equal),
         CASE(test_ranges_allow_more_groups_than_hash_shards),
-        CASE(test_upgrade_keeps_the_former_limits),
         CASE(test_group_is_not_created_without_a_port_for_each_replica),
         CASE(test_balancing_leaves_a_difference_of_one),
         CASE(test_paused_drain_acts_only_on_a_single_step),

@@ -75,10 +75,6 @@ static void test_format_is_refused_when_truncated_and_omitted_for_old_readers(vo
     assert_int_equal(roles_decode(buf_view(&bytes), &decoded), 0);
     assert_true(hosts_have_members(&decoded.hosts, &roles.hosts));
     assert_int_equal(decoded.revoked.count, 1);
-    buf_clear(&bytes);
-    roles_encode_for(&roles, roles_format_wanted(true, false, false), &bytes);
-    assert_int_equal(bytes.data[0], ROLES_FORMAT_FOUNDATION);
-    assert_int_equal(roles_decode(buf_view(&bytes), &decoded), 0);
     buf_deinit(&bytes);
     roles_deinit(&decoded);
     roles_deinit(&roles);

@@ -92,18 +92,6 @@ static void test_replacement_revokes_both_and_restore_keeps_times(void **state)
     buf_deinit(&saved);
 }
 
-static void test_older_reader_gets_only_the_new_token(void **state)
-{
-    (void)state;
-    struct buf bytes = {0};
-    roles_encode_for(&roles, roles_format_wanted(true, true, false), &bytes);
-    assert_int_equal(bytes.data[0], ROLES_FORMAT_CREDENTIALS);
-    assert_int_equal(roles_decode(buf_view(&bytes), &roles), 0);
-    assert_int_equal(expiry_of(OLD), REFUSED);
-    assert_int_equal(expiry_of(NEW), 2000);
-    buf_deinit(&bytes);
-}
-
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -112,8 +100,6 @@ int main(void)
         cmocka_unit_test_setup_teardown(test_cancel_restores_only_a_valid_token, set_up, tear_down),
         cmocka_unit_test_setup_teardown(test_replacement_revokes_both_and_restore_keeps_times,
                                         set_up, tear_down),
-        cmocka_unit_test_setup_teardown(test_older_reader_gets_only_the_new_token, set_up,
-                                        tear_down),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
