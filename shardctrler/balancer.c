@@ -18,11 +18,12 @@ enum { FOLLOW_UP_SPEED = 3 }; /* a split is often followed by a move, or by furt
 
 struct balancer {
     struct balancer_options options;
-    struct group_poller *poller;
+    struct poller *poller;
     pthread_t thread;
     pthread_mutex_t mutex; /* guards the next */
     json_t *range_report;
     /* The thread's: */
+    struct group_poll poll;
     struct hash_balance *hash;
     uint64_t next_look_ns;
     struct range_plan ranges;
@@ -179,7 +180,7 @@ static void run_round(struct balancer *balancer, const struct config *config, bo
     }
     if (!has_ranges && !looks) {
         if (is_look_due) {
-            group_poller_disconnect(balancer->poller);
+            group_poll_deinit(&balancer->poll);
         }
         return;
     }
@@ -190,12 +191,13 @@ static void run_round(struct balancer *balancer, const struct config *config, bo
         .with_ranges = has_ranges,
         .with_range_stats = has_ranges,
         .split_bytes = balancer->ranges.limits.target_bytes};
-    const struct group_poll *poll = group_poller_poll(balancer->poller, config, request);
+    group_poll_run(&balancer->poll, balancer->poller, config,
+                   &(struct group_poll_options){.request = request, .sizes_from_leaders = true});
     if (looks) {
-        balance_hash_shards(balancer, poll);
+        balance_hash_shards(balancer, &balancer->poll);
     }
     if (has_ranges) {
-        balance_ranges(balancer, poll);
+        balance_ranges(balancer, &balancer->poll);
     }
 }
 
@@ -212,7 +214,7 @@ static void *run(void *context)
     struct balancer *balancer = context;
     const struct balancer_options *options = &balancer->options;
     balancer->next_look_ns = clock_now_ns(options->clock) + options->look_ns;
-    while (group_poller_sleep(balancer->poller, next_round_ns(balancer))) {
+    while (poller_sleep(balancer->poller, next_round_ns(balancer))) {
         struct config *config = NULL;
         bool leads = node_is_leader(options->node) &&
                      config_machine_has_room_for_jobs(options->machine) &&
@@ -224,7 +226,7 @@ static void *run(void *context)
             balancer->next_look_ns = clock_now_ns(options->clock) + options->look_ns;
         }
     }
-    group_poller_disconnect(balancer->poller);
+    group_poll_deinit(&balancer->poll);
     return NULL;
 }
 
@@ -233,7 +235,7 @@ static void release(struct balancer *balancer)
     range_plan_deinit(&balancer->ranges);
     json_decref(balancer->range_report);
     hash_balance_destroy(balancer->hash);
-    group_poller_destroy(balancer->poller);
+    poller_destroy(balancer->poller);
     pthread_mutex_destroy(&balancer->mutex);
     free(balancer);
 }
@@ -242,8 +244,7 @@ int balancer_create(const struct balancer_options *options, struct balancer **ou
 {
     struct balancer *balancer = mem_calloc(1, sizeof(*balancer));
     balancer->options = *options;
-    balancer->poller = group_poller_create(&(struct group_poller_options){
-        .rpc = options->rpc, .clock = options->clock, .timeout_ns = POLL_NS});
+    balancer->poller = poller_create(options->rpc, options->clock, POLL_NS);
     balancer->hash = hash_balance_create(options->least);
     pthread_mutex_init(&balancer->mutex, NULL);
     int error = thread_start(&balancer->thread, "balancer", run, balancer);
@@ -260,7 +261,7 @@ void balancer_destroy(struct balancer *balancer)
     if (balancer == NULL) {
         return;
     }
-    group_poller_stop(balancer->poller);
+    poller_stop(balancer->poller);
     int failed = pthread_join(balancer->thread, NULL);
     ASSERT(failed == 0);
     release(balancer);

@@ -23,7 +23,8 @@ struct change {
     };
 };
 
-/* *header points into *out. ERR_UNSUPPORTED: `kind` is not a change. gives what change_deinit frees. */
+/* *header points into *out. ERR_UNSUPPORTED: `kind` is not a change.
+ * gives what change_deinit frees. */
 int change_read(uint8_t kind, struct bytes body, struct change *out,
                 struct msg_request_header **header) MUST_USE;
 void change_deinit(struct change *change);

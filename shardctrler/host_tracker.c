@@ -3,14 +3,10 @@
 
 #include "base/log.h"
 #include "base/rng.h"
-#include "base/rpc/rpc.h"
 #include "base/threads/ticker.h"
 #include "cluster/placement/topology.h"
 #include "cluster/policy/roles.h"
-#include "proto/instance_id.h"
-#include "proto/messages/messages.h"
-#include "proto/methods.h"
-#include <stdatomic.h>
+#include "shardctrler/status/group_poll.h"
 #include <stdlib.h>
 
 #define TICK_NS   (200 * NS_PER_MS)
@@ -26,11 +22,10 @@ struct inputs {
 };
 
 struct host_tracker {
-    struct rpc *rpc;
+    struct poller *poller;
     struct node *node;
     struct config_machine *machine;
     struct ticker *ticker;
-    atomic_bool stopping;
     struct inputs checked;
     uint64_t recheck_ns; /* even with the same inputs */
 };
@@ -127,57 +122,33 @@ void host_tracker_list(struct node *node, struct config_machine *machine, struct
 
 /* ---- groups that have left ---- */
 
-static int get_status(struct host_tracker *tracker, const char *address, uint64_t instance_id,
-                      struct buf *reply)
-{
-    struct rpc_channel *channel = NULL;
-    struct buf request = {0};
-    int error = atomic_load(&tracker->stopping)
-                    ? ERR_SHUTDOWN
-                    : rpc_channel_create(tracker->rpc, address, &channel);
-    if (error == 0) {
-        msg_status_request_encode(
-            &(struct msg_status_request){.without_sizes = true, .with_ranges = true}, &request);
-        instance_id_append(&request, instance_id);
-        error = rpc_call_wait(channel, METHOD_ADMIN_STATUS, &request,
-                              clock_now_ns(clock_system()) + STATUS_NS, reply, NULL, 0);
-        rpc_channel_destroy(channel);
-    }
-    buf_deinit(&request);
-    return error;
-}
-
 /* Any replica's answer is enough, because it reports only committed state. */
-static bool has_received_shards(struct host_tracker *tracker, const struct config *config,
-                                const struct config_group *group)
+static bool has_received_shards(const struct config *config, const struct polled_group *polled)
 {
     bool done = false;
-    for (uint32_t i = 0; i < group->replica_count && !done; i++) {
-        struct buf reply = {0};
-        struct msg_status_response status = {0};
-        if (get_status(tracker, group->replicas[i].address, group->foundation, &reply) == 0 &&
-            msg_status_response_decode(buf_view(&reply), &status) == 0) {
-            done = status.header.error == 0 && status.config_number >= config->number;
-            for (uint32_t k = 0; k < status.shard_count && done; k++) {
-                done = status.shards[k].state != SHARD_PULLING ||
-                       is_needed(config, status.shards[k].peer_group);
-            }
-            msg_status_response_deinit(&status);
+    for (uint32_t i = 0; i < polled->group->replica_count && !done; i++) {
+        const struct msg_status_response *status = polled->replicas[i];
+        done = status != NULL && status->config_number >= config->number;
+        for (uint32_t k = 0; done && k < status->shard_count; k++) {
+            done = status->shards[k].state != SHARD_PULLING ||
+                   is_needed(config, status->shards[k].peer_group);
         }
-        buf_deinit(&reply);
     }
     return done;
 }
 
 static bool handovers_are_complete(struct host_tracker *tracker, const struct config *config)
 {
-    for (uint32_t i = 0; i < config->group_count; i++) {
-        if (!config->groups[i].departed &&
-            !has_received_shards(tracker, config, &config->groups[i])) {
-            return false;
-        }
+    const struct group_poll_options options = {
+        .request = {.without_sizes = true, .with_ranges = true}, .suffices = has_received_shards};
+    struct group_poll poll = {0};
+    bool complete = true;
+    group_poll_run(&poll, tracker->poller, config, &options);
+    for (size_t i = 0; i < poll.group_count && complete; i++) {
+        complete = has_received_shards(config, &poll.groups[i]);
     }
-    return config_machine_latest_number(tracker->machine) == config->number;
+    group_poll_deinit(&poll);
+    return complete && config_machine_latest_number(tracker->machine) == config->number;
 }
 
 /* ---- the thread ---- */
@@ -260,12 +231,12 @@ int host_tracker_create(struct rpc *rpc, struct node *node, struct config_machin
                         struct host_tracker **out)
 {
     struct host_tracker *tracker = mem_calloc(1, sizeof(*tracker));
-    tracker->rpc = rpc;
+    tracker->poller = poller_create(rpc, clock_system(), STATUS_NS);
     tracker->node = node;
     tracker->machine = machine;
     int error = ticker_create("hosts", TICK_NS, tick, tracker, &tracker->ticker);
     if (error != 0) {
-        free(tracker);
+        host_tracker_destroy(tracker);
         return error;
     }
     *out = tracker;
@@ -275,8 +246,9 @@ int host_tracker_create(struct rpc *rpc, struct node *node, struct config_machin
 void host_tracker_destroy(struct host_tracker *tracker)
 {
     if (tracker != NULL) {
-        atomic_store(&tracker->stopping, true);
+        poller_stop(tracker->poller);
         ticker_destroy(tracker->ticker);
+        poller_destroy(tracker->poller);
         free(tracker);
     }
 }

@@ -7,7 +7,7 @@
 #define SHARDCTRLER_BALANCE_HASH_BALANCE_H
 
 #include "cluster/policy/balance_plan.h"
-#include "shardctrler/balance/group_poll.h"
+#include "shardctrler/status/group_poll.h"
 
 enum { HASH_BALANCE_MOVES_MAX = 16 };
 

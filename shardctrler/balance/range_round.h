@@ -4,7 +4,7 @@
 
 #include "cluster/placement/topology.h"
 #include "cluster/policy/range_figures.h"
-#include "shardctrler/balance/group_poll.h"
+#include "shardctrler/status/group_poll.h"
 
 struct range_round_input {
     const struct group_poll *poll; /* with ranges and their statistics */

@@ -6,7 +6,7 @@
 #include "base/threads/ticker.h"
 #include "proto/messages/messages.h"
 #include "proto/request/request_id.h"
-#include "shardctrler/balance/group_poll.h"
+#include "shardctrler/status/group_poll.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -27,7 +27,7 @@ struct fence_check {
 };
 
 struct fence_driver {
-    struct group_poller *poller;
+    struct poller *poller;
     uint64_t cluster_id;
     struct node *node;
     struct config_machine *machine;
@@ -53,19 +53,27 @@ static void take_shard(struct fence_check *check, const struct msg_shard_status 
     }
 }
 
+static bool has_leader(const struct config *config, const struct polled_group *polled)
+{
+    (void)config;
+    return polled->leader != NULL;
+}
+
 static void poll_groups(struct fence_driver *driver, const struct config *config)
 {
     const struct msg_status_request request = {.cluster_id = driver->cluster_id, .with_map = true};
-    const struct group_poll *poll = group_poller_poll(driver->poller, config, request);
-    for (size_t i = 0; i < poll->group_count; i++) {
-        const struct msg_status_response *status = polled_group_status(&poll->groups[i]);
+    struct group_poll poll = {0};
+    group_poll_run(&poll, driver->poller, config,
+                   &(struct group_poll_options){.request = request, .suffices = has_leader});
+    for (size_t i = 0; i < poll.group_count; i++) {
+        const struct msg_status_response *status = polled_group_status(&poll.groups[i]);
         bool has_fence =
             status != NULL && status->map != NULL && status->map->version == driver->check.version;
         for (uint32_t k = 0; has_fence && k < status->shard_count; k++) {
             take_shard(&driver->check, &status->shards[k]);
         }
     }
-    group_poller_disconnect(driver->poller);
+    group_poll_deinit(&poll);
 }
 
 static void proposed(void *context, int error, struct raft_position position, struct bytes result)
@@ -168,8 +176,7 @@ int fence_driver_create(struct rpc *rpc, uint64_t cluster_id, struct node *node,
                         struct config_machine *machine, struct fence_driver **out)
 {
     struct fence_driver *driver = mem_calloc(1, sizeof(*driver));
-    driver->poller = group_poller_create(&(struct group_poller_options){
-        .rpc = rpc, .clock = clock_system(), .timeout_ns = POLL_NS, .leaders_suffice = true});
+    driver->poller = poller_create(rpc, clock_system(), POLL_NS);
     driver->cluster_id = cluster_id;
     driver->node = node;
     driver->machine = machine;
@@ -185,9 +192,9 @@ int fence_driver_create(struct rpc *rpc, uint64_t cluster_id, struct node *node,
 void fence_driver_destroy(struct fence_driver *driver)
 {
     if (driver != NULL) {
-        group_poller_stop(driver->poller);
+        poller_stop(driver->poller);
         ticker_destroy(driver->ticker);
-        group_poller_destroy(driver->poller);
+        poller_destroy(driver->poller);
         free(driver);
     }
 }

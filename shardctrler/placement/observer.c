@@ -3,7 +3,6 @@
 
 #include "base/clock.h"
 #include "base/log.h"
-#include "proto/instance_id.h"
 #include "proto/methods.h"
 
 #include <inttypes.h>
@@ -52,23 +51,9 @@ struct watched_replica *observer__find_replica(const struct watched_group *group
     return NULL;
 }
 
-static void drop_status(struct watched_replica *replica)
-{
-    if (replica->status != NULL) {
-        msg_status_response_deinit(replica->status);
-        free(replica->status);
-        replica->status = NULL;
-    }
-}
-
 static void disconnect(struct watched_replica *replica)
 {
-    if (replica->channel != NULL) {
-        rpc_channel_destroy(replica->channel);
-        replica->channel = NULL;
-    }
-    replica->poll_id = 0;
-    drop_status(replica);
+    poller_disconnect(&replica->poll);
     traffic_meter_deinit(&replica->traffic);
 }
 
@@ -84,12 +69,14 @@ static void want_replica(struct observer *observer, uint64_t group_id, uint64_t 
     struct watched_group *group = observer__find_group(observer, group_id);
     group->is_wanted = true;
     if (observer__find_replica(group, id) == NULL) {
-        ARRAY_PUSH(&group->replicas, (struct watched_replica){.id = id});
+        ARRAY_PUSH(
+            &group->replicas,
+            (struct watched_replica){.id = id, .poll = {.group_id = group_id, .replica_id = id}});
     }
     struct watched_replica *replica = observer__find_replica(group, id);
-    if (!replica->is_wanted && strcmp(replica->address, address) != 0) {
+    if (!replica->is_wanted && strcmp(replica->poll.address, address) != 0) {
         disconnect(replica);
-        (void)snprintf(replica->address, sizeof(replica->address), "%s", address);
+        (void)snprintf(replica->poll.address, sizeof(replica->poll.address), "%s", address);
     }
     replica->is_wanted = true;
 }
@@ -104,18 +91,20 @@ static void want_members(struct observer *observer, const struct config *config,
     if (group == NULL) {
         return;
     }
-    group->instance_id = group_id == 0    ? config->foundation
-                         : listed != NULL ? listed->foundation
-                                          : 0;
     const struct watched_replica *leader = observer__find_replica(group, group->leader_id);
-    if (leader != NULL && leader->status != NULL) {
+    if (leader != NULL && leader->poll.status != NULL) {
         /* A copy, because a changed address drops the status. */
         struct msg_member members[GROUP_REPLICAS_MAX];
-        uint32_t count = leader->status->member_count;
-        memcpy(members, leader->status->members, count * sizeof(members[0]));
+        uint32_t count = leader->poll.status->member_count;
+        memcpy(members, leader->poll.status->members, count * sizeof(members[0]));
         for (uint32_t i = 0; i < count; i++) {
             want_replica(observer, group_id, members[i].id, members[i].address);
         }
+    }
+    for (size_t i = 0; i < group->replicas.count; i++) {
+        group->replicas.items[i].poll.instance_id = group_id == 0    ? config->foundation
+                                                    : listed != NULL ? listed->foundation
+                                                                     : 0;
     }
 }
 
@@ -132,6 +121,7 @@ static void drop_unwanted(struct observer *observer)
             }
         }
         if (!group->is_wanted) {
+            poller_call_release(group->action);
             ARRAY_DEINIT(&group->replicas);
             ARRAY_DEINIT(&group->sizes);
             ARRAY_REMOVE(&observer->groups, i);
@@ -172,62 +162,23 @@ static void choose_replicas(struct observer *observer, const struct observer_inp
 
 /* ---- calls ---- */
 
-static void call_done(void *context, const struct rpc_result *result)
-{
-    struct observation *call = context;
-    struct observer *observer = call->observer;
-    call->error = result->error;
-    buf_append_bytes(&call->reply, result->reply);
-    pthread_mutex_lock(&observer->mutex);
-    ARRAY_PUSH(&observer->arrived, call);
-    observer->calls_in_flight--;
-    pthread_cond_signal(&observer->idle);
-    pthread_mutex_unlock(&observer->mutex);
-}
-
-/* takes the memory of `request`. Returns the call's ID. */
-static uint64_t start_call(struct observation model, const struct watched_group *group,
-                           struct watched_replica *replica, const char *method, struct buf *request)
-{
-    struct observer *observer = model.observer;
-    struct observation *call = mem_dup(&model, sizeof(model));
-    call->id = ++observer->last_call_id;
-    call->group_id = group->id;
-    call->replica_id = replica->id;
-    call->sent_ns = clock_now_ns(clock_system());
-    instance_id_append(request, group->instance_id);
-    pthread_mutex_lock(&observer->mutex);
-    observer->calls_in_flight++;
-    pthread_mutex_unlock(&observer->mutex);
-    int error = replica->channel != NULL
-                    ? 0
-                    : rpc_channel_create(observer->rpc, replica->address, &replica->channel);
-    error = error != 0 ? error
-                       : rpc_call_start(replica->channel, method, request, call->sent_ns + CALL_NS,
-                                        call_done, call, NULL);
-    if (error != 0) {
-        call_done(call, &(struct rpc_result){.error = error});
-    }
-    buf_deinit(request);
-    return observer->last_call_id;
-}
-
 /* A follower without traffic that has applied everything. Its leader reports when that changes. */
 static bool is_quiet(const struct watched_group *group, const struct watched_replica *replica)
 {
     const struct watched_replica *leader = observer__find_replica(group, group->leader_id);
     if (group->poll_interval_ns != POLL_IDLE_NS || leader == NULL || leader == replica ||
-        leader->status == NULL || replica->status == NULL ||
-        replica->status->attention[0] != '\0' || replica->status->term != leader->status->term ||
-        replica->status->applied < leader->status->commit) {
+        leader->poll.status == NULL || replica->poll.status == NULL ||
+        replica->poll.status->attention[0] != '\0' ||
+        replica->poll.status->term != leader->poll.status->term ||
+        replica->poll.status->applied < leader->poll.status->commit) {
         return false;
     }
     if (!traffic_meter_is_idle(&replica->traffic)) {
         return false;
     }
-    for (uint32_t i = 0; i < leader->status->member_count; i++) {
-        if (leader->status->members[i].id == replica->id) {
-            return leader->status->members[i].active;
+    for (uint32_t i = 0; i < leader->poll.status->member_count; i++) {
+        if (leader->poll.status->members[i].id == replica->id) {
+            return leader->poll.status->members[i].active;
         }
     }
     return false;
@@ -241,54 +192,44 @@ static void poll_group(struct observer *observer, struct watched_group *group, u
         uint64_t interval_ns = is_quiet(group, replica) ? POLL_QUIET_NS : group->poll_interval_ns;
         bool is_due = now_ns - replica->polled_ns >= interval_ns - NS_PER_MS * 10 ||
                       (is_leader && replica->polled_ns < group->acted_ns);
-        if (replica->poll_id != 0 || !is_due) {
+        if (replica->poll.call != NULL || !is_due) {
             continue;
         }
         bool sizes = is_leader && group->id != 0 && now_ns - group->sizes_ns >= SIZES_NS;
-        struct buf request = {0};
-        msg_status_request_encode(&(struct msg_status_request){.cluster_id = observer->cluster_id,
-                                                               .without_sizes = !sizes,
-                                                               .with_ranges = true,
-                                                               .with_operations = group->id != 0},
-                                  &request);
+        const struct msg_status_request request = {.cluster_id = observer->cluster_id,
+                                                   .without_sizes = !sizes,
+                                                   .with_ranges = true,
+                                                   .with_operations = group->id != 0};
         group->sizes_ns = sizes ? now_ns : group->sizes_ns;
         replica->polled_ns = now_ns;
-        replica->poll_id =
-            start_call((struct observation){.observer = observer, .has_sizes = sizes}, group,
-                       replica, METHOD_ADMIN_STATUS, &request);
+        poller_ask(observer->poller, &replica->poll, &request);
     }
 }
 
-static void take_poll(struct watched_group *group, struct watched_replica *replica,
-                      const struct observation *call)
+static void take_poll(struct watched_group *group, struct watched_replica *replica)
 {
-    struct msg_status_response *status = mem_calloc(1, sizeof(*status));
-    int error =
-        call->error != 0 ? call->error : msg_status_response_decode(buf_view(&call->reply), status);
-    replica->poll_id = 0;
-    replica->poll_error = call->error;
-    drop_status(replica);
-    if (error == 0 && status->header.error == 0 && status->group_id == group->id &&
-        status->replica_id == replica->id) {
-        observer__take_status(group, replica, status, call);
-        return;
+    const struct msg_status_response *status = replica->poll.status;
+    if (status != NULL) {
+        traffic_meter_update(&replica->traffic, status);
+    } else if (replica->poll.error == ERR_UNAVAILABLE) {
+        traffic_meter_deinit(&replica->traffic);
     }
-    if (error == 0) {
-        msg_status_response_deinit(status);
-    }
-    free(status);
-    if (error == ERR_UNAVAILABLE) {
-        disconnect(replica); /* a new channel does not wait for the old one's backoff */
+    if (status != NULL && replica->poll.has_sizes) {
+        group->sizes.count = 0;
+        for (uint32_t i = 0; i < status->shard_count; i++) {
+            ARRAY_PUSH(&group->sizes, status->shards[i]);
+        }
     }
 }
 
-static void take_action(struct watched_group *group, const struct observation *call)
+static void take_action(struct watched_group *group, const struct rpc_result *result)
 {
     struct msg_admin_response response = {0};
-    int error = call->error != 0 ? call->error
-                                 : msg_admin_response_decode(buf_view(&call->reply), &response);
+    int error =
+        result->error != 0 ? result->error : msg_admin_response_decode(result->reply, &response);
     error = error != 0 ? error : response.header.error;
-    group->action_id = 0;
+    poller_call_release(group->action);
+    group->action = NULL;
     group->acted_ns = clock_now_ns(clock_system());
     if (error != 0 && error != ERR_BUSY) {
         group->next_action_ns = group->acted_ns + AFTER_FAIL_NS;
@@ -297,26 +238,16 @@ static void take_action(struct watched_group *group, const struct observation *c
     }
 }
 
-static void take_results(struct observer *observer)
+static void take_results(struct watched_group *group)
 {
-    pthread_mutex_lock(&observer->mutex);
-    struct observation **calls = observer->arrived.items;
-    size_t count = observer->arrived.count;
-    observer->arrived.items = NULL;
-    ARRAY_DEINIT(&observer->arrived);
-    pthread_mutex_unlock(&observer->mutex);
-    for (size_t i = 0; i < count; i++) {
-        struct watched_group *group = observer__find_group(observer, calls[i]->group_id);
-        struct watched_replica *replica = observer__find_replica(group, calls[i]->replica_id);
-        if (group != NULL && group->action_id == calls[i]->id) {
-            take_action(group, calls[i]);
-        } else if (replica != NULL && replica->poll_id == calls[i]->id) {
-            take_poll(group, replica, calls[i]);
-        }
-        buf_deinit(&calls[i]->reply);
-        free(calls[i]);
+    if (group->action != NULL && poller_call_result(group->action) != NULL) {
+        take_action(group, poller_call_result(group->action));
     }
-    free(calls);
+    for (size_t i = 0; i < group->replicas.count; i++) {
+        if (poller_collect(&group->replicas.items[i].poll)) {
+            take_poll(group, &group->replicas.items[i]);
+        }
+    }
 }
 
 void observer_act(struct observer *observer, const struct topology *topology,
@@ -331,7 +262,7 @@ void observer_act(struct observer *observer, const struct topology *topology,
     struct watched_group *group = observer__find_group(observer, action->group_id);
     struct watched_replica *leader =
         group != NULL ? observer__find_replica(group, group->leader_id) : NULL;
-    if (leader == NULL || group->action_id != 0 ||
+    if (leader == NULL || group->action != NULL ||
         clock_now_ns(clock_system()) < group->next_action_ns) {
         return;
     }
@@ -351,10 +282,9 @@ void observer_act(struct observer *observer, const struct topology *topology,
         }
         msg_change_member_request_encode(&change, &request);
     }
-    group->action_id = start_call((struct observation){.observer = observer}, group, leader,
-                                  action->kind == ACTION_TRANSFER ? METHOD_ADMIN_PLACE_LEADER
-                                                                  : METHOD_ADMIN_PLACE_MEMBER,
-                                  &request);
+    const char *method =
+        action->kind == ACTION_TRANSFER ? METHOD_ADMIN_PLACE_LEADER : METHOD_ADMIN_PLACE_MEMBER;
+    group->action = poller_call_start(observer->poller, &leader->poll, method, &request);
 }
 
 void observer_set_address(struct observer *observer, uint64_t group_id, uint64_t recipient_id,
@@ -368,8 +298,8 @@ void observer_set_address(struct observer *observer, uint64_t group_id, uint64_t
     if (recipient != NULL) {
         (void)snprintf(change.address, sizeof(change.address), "%s", address);
         msg_change_member_request_encode(&change, &request);
-        (void)start_call((struct observation){.observer = observer}, group, recipient,
-                         METHOD_ADMIN_PLACE_MEMBER, &request);
+        poller_call_release(poller_call_start(observer->poller, &recipient->poll,
+                                              METHOD_ADMIN_PLACE_MEMBER, &request));
     }
 }
 
@@ -404,9 +334,9 @@ static uint64_t choose_intervals(struct observer *observer, const struct observe
 uint64_t observer_update(struct observer *observer, const struct observer_input *input,
                          struct cluster_view *view)
 {
-    take_results(observer);
     uint64_t now_ns = clock_now_ns(clock_system());
     for (size_t i = 0; i < observer->groups.count; i++) {
+        take_results(&observer->groups.items[i]);
         observer__choose_leader(&observer->groups.items[i], now_ns);
     }
     choose_replicas(observer, input);
@@ -425,12 +355,10 @@ uint64_t observer_update(struct observer *observer, const struct observer_input 
 struct observer *observer_create(struct rpc *rpc, uint64_t cluster_id)
 {
     struct observer *observer = mem_calloc(1, sizeof(*observer));
-    observer->rpc = rpc;
+    observer->poller = poller_create(rpc, clock_system(), CALL_NS);
     observer->cluster_id = cluster_id;
     /* A rate needs two polls. An earlier sample would look like an outage. */
     observer->sample_due_ns = clock_now_ns(clock_system()) + 2 * POLL_IDLE_NS;
-    pthread_mutex_init(&observer->mutex, NULL);
-    pthread_cond_init(&observer->idle, NULL);
     return observer;
 }
 
@@ -440,16 +368,9 @@ void observer_destroy(struct observer *observer)
         return;
     }
     drop_unwanted(observer); /* between updates, nothing is wanted */
-    pthread_mutex_lock(&observer->mutex);
-    while (observer->calls_in_flight > 0) {
-        pthread_cond_wait(&observer->idle, &observer->mutex);
-    }
-    pthread_mutex_unlock(&observer->mutex);
-    take_results(observer);
+    poller_destroy(observer->poller);
     ARRAY_DEINIT(&observer->groups);
     ARRAY_DEINIT(&observer->views);
     traffic_history_deinit(&observer->traffic);
-    pthread_cond_destroy(&observer->idle);
-    pthread_mutex_destroy(&observer->mutex);
     free(observer);
 }

@@ -20,7 +20,7 @@ struct observer_input {
 };
 
 struct observer *observer_create(struct rpc *rpc, uint64_t cluster_id); /* gives */
-/* Cancels its calls and waits for them. NULL is fine. */
+/* Cancels its calls. NULL is fine. */
 void observer_destroy(struct observer *observer);
 
 /* Sets the groups of `view`, which live until the next update. Returns the time until that is due. */

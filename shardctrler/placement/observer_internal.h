@@ -3,20 +3,14 @@
 #define SHARDCTRLER_PLACEMENT_OBSERVER_INTERNAL_H
 
 #include "shardctrler/placement/observer.h"
-
-#include <pthread.h>
+#include "shardctrler/status/poller.h"
 
 struct watched_replica {
     uint64_t id;
-    char address[ADDRESS_BYTES_MAX];
     bool is_wanted; /* in this update */
-    struct rpc_channel *channel;
-    uint64_t poll_id; /* of the poll in flight; 0: none */
+    struct poller_target poll;
     uint64_t polled_ns;
-    int poll_error;                     /* of the last call */
-    struct msg_status_response *status; /* NULL: the last poll failed */
-    uint64_t status_ns;                 /* when it was requested */
-    uint64_t failed_since_ns;           /* 0: it has not failed */
+    uint64_t failed_since_ns; /* 0: it has not failed */
     uint64_t unreachable_since_ns;
     uint64_t lagging_since_ns;
     struct traffic_meter traffic;
@@ -25,7 +19,6 @@ struct watched_replica {
 struct watched_group {
     uint64_t id;
     bool is_wanted;
-    uint64_t instance_id;
     uint64_t poll_interval_ns;
     ARRAY(struct watched_replica) replicas;
     uint64_t leader_id;        /* 0: none */
@@ -36,8 +29,8 @@ struct watched_group {
     uint64_t goal_index;
     uint64_t next_goal_index;
     uint64_t goal_ns;
-    uint64_t action_id; /* in flight; 0: none */
-    uint64_t acted_ns;  /* when the last one returned */
+    struct poller_call *action; /* in flight, or NULL */
+    uint64_t acted_ns;          /* when the last one returned */
     uint64_t next_action_ns;
     ARRAY(struct msg_shard_status) sizes;
     uint64_t sizes_ns;
@@ -46,39 +39,18 @@ struct watched_group {
     uint64_t unserved_since_ns; /* 0: there is none */
 };
 
-/* A call in flight, and then its result. */
-struct observation {
-    struct observer *observer;
-    uint64_t id;
-    uint64_t group_id;
-    uint64_t replica_id;
-    bool has_sizes;
-    uint64_t sent_ns;
-    int error;
-    struct buf reply;
-};
-
 struct observer {
-    struct rpc *rpc;
+    struct poller *poller;
     uint64_t cluster_id;
-    uint64_t last_call_id;
     ARRAY(struct watched_group) groups; /* by ascending id */
     ARRAY(struct group_view) views;     /* parallel to `groups` */
     struct traffic_history traffic;
     uint64_t sample_due_ns;
-
-    pthread_mutex_t mutex; /* guards the next two */
-    pthread_cond_t idle;
-    size_t calls_in_flight;
-    ARRAY(struct observation *) arrived;
 };
 
 struct watched_group *observer__find_group(const struct observer *observer, uint64_t id);
 struct watched_replica *observer__find_replica(const struct watched_group *group, uint64_t id);
 
-/* takes `status` */
-void observer__take_status(struct watched_group *group, struct watched_replica *replica,
-                           struct msg_status_response *status, const struct observation *call);
 void observer__choose_leader(struct watched_group *group, uint64_t now_ns);
 void observer__build_views(struct observer *observer, const struct config *config, uint64_t now_ns);
 void observer__sample(struct observer *observer, uint64_t now_ns, uint64_t now_ms);

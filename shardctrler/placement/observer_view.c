@@ -10,20 +10,6 @@
 
 /* ---- answers ---- */
 
-void observer__take_status(struct watched_group *group, struct watched_replica *replica,
-                           struct msg_status_response *status, const struct observation *call)
-{
-    replica->status = status;
-    replica->status_ns = call->sent_ns;
-    traffic_meter_update(&replica->traffic, status);
-    if (call->has_sizes) {
-        group->sizes.count = 0;
-        for (uint32_t i = 0; i < status->shard_count; i++) {
-            ARRAY_PUSH(&group->sizes, status->shards[i]);
-        }
-    }
-}
-
 /* A deposed leader may still answer as one, but only with a lower term. */
 void observer__choose_leader(struct watched_group *group, uint64_t now_ns)
 {
@@ -31,12 +17,12 @@ void observer__choose_leader(struct watched_group *group, uint64_t now_ns)
     uint64_t polled_ns = 0;
     for (size_t i = 0; i < group->replicas.count; i++) {
         const struct watched_replica *replica = &group->replicas.items[i];
-        const struct msg_status_response *status = replica->status;
-        if (status != NULL && now_ns - replica->status_ns < STATUS_FRESH_NS &&
+        const struct msg_status_response *status = replica->poll.status;
+        if (status != NULL && now_ns - replica->poll.status_ns < STATUS_FRESH_NS &&
             strcmp(status->role, "leader") == 0 &&
             (status->term >= group->term || status->foundation != group->term_instance_id)) {
             leader = status;
-            polled_ns = replica->status_ns;
+            polled_ns = replica->poll.status_ns;
             group->term = status->term;
             group->term_instance_id = status->foundation;
         }
@@ -59,7 +45,7 @@ void observer__choose_leader(struct watched_group *group, uint64_t now_ns)
 static const struct watched_replica *leader_of(const struct watched_group *group)
 {
     const struct watched_replica *leader = observer__find_replica(group, group->leader_id);
-    return leader != NULL && leader->status != NULL ? leader : NULL;
+    return leader != NULL && leader->poll.status != NULL ? leader : NULL;
 }
 
 /* For how long a condition has held. */
@@ -74,7 +60,7 @@ static uint64_t track_ms(bool holds, uint64_t *since_ns, uint64_t now_ns)
 static bool has_follower(const struct watched_group *group, uint64_t id)
 {
     for (size_t i = 0; i < group->replicas.count; i++) {
-        const struct msg_status_response *status = group->replicas.items[i].status;
+        const struct msg_status_response *status = group->replicas.items[i].poll.status;
         if (status != NULL && status->leader_id == id && status->term >= group->term) {
             return true;
         }
@@ -88,8 +74,8 @@ static void track_unserved(struct watched_group *group, const struct config *con
 {
     const struct watched_replica *leader = leader_of(group);
     bool is_served[SHARD_COUNT_MAX] = {0};
-    for (uint32_t i = 0; leader != NULL && i < leader->status->shard_count; i++) {
-        const struct msg_shard_status *shard = &leader->status->shards[i];
+    for (uint32_t i = 0; leader != NULL && i < leader->poll.status->shard_count; i++) {
+        const struct msg_shard_status *shard = &leader->poll.status->shards[i];
         is_served[shard->shard % SHARD_COUNT_MAX] =
             shard->state == SHARD_SERVING && (shard->delays & MSG_DELAY_SUSPECT) == 0;
     }
@@ -112,19 +98,19 @@ static void view_member(const struct watched_group *group, const struct config_g
                         struct watched_replica *replica, uint64_t now_ns, struct member_view *out)
 {
     const struct watched_replica *leader = leader_of(group);
-    *out = (struct member_view){.id = replica->id, .responds = replica->status != NULL};
+    *out = (struct member_view){.id = replica->id, .responds = replica->poll.status != NULL};
     for (uint32_t i = 0; listed != NULL && !listed->departed && i < listed->replica_count; i++) {
         out->is_listed |= listed->replicas[i].id == replica->id;
     }
-    for (uint32_t i = 0; leader != NULL && i < leader->status->member_count; i++) {
-        const struct msg_member *member = &leader->status->members[i];
+    for (uint32_t i = 0; leader != NULL && i < leader->poll.status->member_count; i++) {
+        const struct msg_member *member = &leader->poll.status->members[i];
         if (member->id == replica->id) {
             out->is_member = true;
             out->is_learner = member->learner;
             out->is_active = member->active;
             out->caught_up = member->active && member->match > 0 && out->responds &&
-                             replica->status->foundation != 0 &&
-                             replica->status->applied >= group->goal_index;
+                             replica->poll.status->foundation != 0 &&
+                             replica->poll.status->applied >= group->goal_index;
             memcpy(out->address, member->address, sizeof(out->address));
         }
     }
@@ -132,8 +118,8 @@ static void view_member(const struct watched_group *group, const struct config_g
     bool is_alive = leader != NULL ? out->is_active : has_follower(group, replica->id);
     /* The port of a new replica that has not started refuses connections at once. */
     bool is_new = leader != NULL && !out->is_member;
-    bool is_blocked = (replica->poll_error == ERR_TIMEOUT && (is_alive || is_new)) ||
-                      (replica->poll_error == ERR_UNAVAILABLE && is_alive);
+    bool is_blocked = (replica->poll.error == ERR_TIMEOUT && (is_alive || is_new)) ||
+                      (replica->poll.error == ERR_UNAVAILABLE && is_alive);
     bool lags = out->is_active && !out->is_learner && out->responds && !out->caught_up;
     out->failed_ms = track_ms(has_failed, &replica->failed_since_ns, now_ns);
     out->unreachable_ms = track_ms(is_blocked, &replica->unreachable_since_ns, now_ns);
@@ -147,8 +133,8 @@ static void view_group(struct watched_group *group, const struct config *config,
     const struct watched_replica *leader = leader_of(group);
     out->id = group->id;
     out->leader_id = leader != NULL ? leader->id : 0;
-    out->members_committed = leader != NULL && leader->status->members_committed &&
-                             group->action_id == 0 && leader->status_ns >= group->acted_ns &&
+    out->members_committed = leader != NULL && leader->poll.status->members_committed &&
+                             group->action == NULL && leader->poll.status_ns >= group->acted_ns &&
                              group->replicas.count <= GROUP_REPLICAS_MAX;
     out->is_joined = group->id == 0 || (listed != NULL && !listed->departed);
     out->is_leaving = out->is_joined && listed != NULL && listed->leaving;
@@ -158,8 +144,8 @@ static void view_group(struct watched_group *group, const struct config *config,
     for (size_t i = 0; i < group->sizes.count; i++) {
         out->bytes += group->sizes.items[i].bytes;
     }
-    for (uint32_t i = 0; leader != NULL && i < leader->status->shard_count; i++) {
-        const struct msg_shard_status *shard = &leader->status->shards[i];
+    for (uint32_t i = 0; leader != NULL && i < leader->poll.status->shard_count; i++) {
+        const struct msg_shard_status *shard = &leader->poll.status->shards[i];
         bool moves = shard->state != SHARD_SERVING || shard->peer_group != 0;
         out->is_migrating |=
             !out->is_joined || (moves && !shard_map_is_range(config->map, shard->shard));
@@ -195,11 +181,11 @@ static bool is_released(const struct observer *observer, const struct config *co
         const struct watched_replica *leader = leader_of(&observer->groups.items[i]);
         const struct group_view *view = &observer->views.items[i];
         if (view->id != 0 && view->is_joined &&
-            (leader == NULL || leader->status->config_number < departed_in)) {
+            (leader == NULL || leader->poll.status->config_number < departed_in)) {
             return false;
         }
-        for (uint32_t k = 0; leader != NULL && k < leader->status->shard_count; k++) {
-            if (leader->status->shards[k].peer_group == id) {
+        for (uint32_t k = 0; leader != NULL && k < leader->poll.status->shard_count; k++) {
+            if (leader->poll.status->shards[k].peer_group == id) {
                 return false;
             }
         }
@@ -240,7 +226,7 @@ void observer__sample(struct observer *observer, uint64_t now_ns, uint64_t now_m
         const struct watched_group *group = &observer->groups.items[i];
         for (size_t k = 0; k < group->replicas.count; k++) {
             const struct watched_replica *replica = &group->replicas.items[k];
-            if (replica->status != NULL) {
+            if (replica->poll.status != NULL) {
                 traffic_history_add(&observer->traffic, &replica->traffic);
             }
         }
@@ -258,7 +244,7 @@ const struct msg_status_response *observer_status(const struct observer *observe
 {
     const struct watched_replica *replica =
         observer__find_replica(observer__find_group(observer, group_id), replica_id);
-    return replica != NULL ? replica->status : NULL;
+    return replica != NULL ? replica->poll.status : NULL;
 }
 
 const char *observer_address(const struct observer *observer, uint64_t group_id,
@@ -266,7 +252,7 @@ const char *observer_address(const struct observer *observer, uint64_t group_id,
 {
     const struct watched_replica *replica =
         observer__find_replica(observer__find_group(observer, group_id), replica_id);
-    return replica != NULL ? replica->address : "";
+    return replica != NULL ? replica->poll.address : "";
 }
 
 struct msg_shard_status observer_shard(const struct observer *observer, uint64_t group_id,
@@ -286,11 +272,11 @@ uint64_t observer_unserved_ms(const struct observer *observer, uint64_t group_id
     const struct watched_group *group = observer__find_group(observer, group_id);
     const struct watched_replica *leader = group != NULL ? leader_of(group) : NULL;
     if (leader == NULL || group->unserved_since_ns == 0 ||
-        leader->status_ns < group->unserved_since_ns) {
+        leader->poll.status_ns < group->unserved_since_ns) {
         return 0;
     }
     *shard = group->unserved_shard;
-    return (leader->status_ns - group->unserved_since_ns) / NS_PER_MS;
+    return (leader->poll.status_ns - group->unserved_since_ns) / NS_PER_MS;
 }
 
 uint64_t observer_keys(const struct observer *observer, uint64_t group_id)

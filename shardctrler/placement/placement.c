@@ -238,7 +238,7 @@ static int serve(struct placement *placement, struct request *request)
     if (error == 0 && cluster_id != 0 && cluster_id != placement->options.cluster_id) {
         error = ERR_WRONG_CLUSTER;
     }
-    /* A node names its version when it enrolls and in each heartbeat. There were none before 0.3. */
+    /* A node names its version when it enrolls and in each heartbeat. Nodes began with 0.3. */
     if (error == 0 && strncmp(json_text(request->body, "version"), "0.3.", 4) == 0) {
         return placement__refuse(request, ERR_UNSUPPORTED,
                                  "a node of version 0.3 cannot run in this cluster; install "

@@ -87,7 +87,8 @@ static unsigned plan_after(uint64_t ms, enum config_job_why why)
                                                .is_healthy = true};
     }
     static const struct topology topology;
-    const struct group_poll poll = {world.config, groups, GROUPS};
+    const struct group_poll poll = {
+        .config = world.config, .groups = groups, .group_count = GROUPS};
     struct range_info info;
     struct range_figures figures;
     range_info_init(&info);
