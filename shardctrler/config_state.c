@@ -42,10 +42,10 @@ void config_state_deinit(struct config_state *state)
     history_destroy(state->history);
     roles_deinit(&state->roles);
     roles_history_clear(&state->roles_history);
-    for (size_t i = 0; i < state->session_count; i++) {
-        session_deinit(&state->sessions[i].session);
+    for (size_t i = 0; i < state->sessions.count; i++) {
+        session_deinit(&state->sessions.items[i].session);
     }
-    free(state->sessions);
+    ARRAY_DEINIT(&state->sessions);
     free(state->moved);
     range_state_destroy(state->ranges);
     buf_deinit(&state->topology);
@@ -58,10 +58,10 @@ void config_state_deinit(struct config_state *state)
 static size_t session_slot(const struct config_state *state, uint64_t client_id)
 {
     size_t low = 0;
-    size_t high = state->session_count;
+    size_t high = state->sessions.count;
     while (low < high) {
         size_t middle = low + (high - low) / 2;
-        if (state->sessions[middle].client_id < client_id) {
+        if (state->sessions.items[middle].client_id < client_id) {
             low = middle + 1;
         } else {
             high = middle;
@@ -75,28 +75,20 @@ static size_t session_slot(const struct config_state *state, uint64_t client_id)
 static void sweep_sessions(struct config_state *state, uint64_t now_ms)
 {
     size_t kept = 0;
-    for (size_t i = 0; i < state->session_count; i++) {
-        if (session_is_expired(&state->sessions[i].session, now_ms)) {
-            session_deinit(&state->sessions[i].session);
+    for (size_t i = 0; i < state->sessions.count; i++) {
+        if (session_is_expired(&state->sessions.items[i].session, now_ms)) {
+            session_deinit(&state->sessions.items[i].session);
         } else {
-            state->sessions[kept++] = state->sessions[i];
+            state->sessions.items[kept++] = state->sessions.items[i];
         }
     }
-    state->session_count = kept;
+    state->sessions.count = kept;
 }
 
 static void insert_session(struct config_state *state, size_t slot, uint64_t client_id)
 {
-    if (state->session_count == state->session_capacity) {
-        state->session_capacity = state->session_capacity == 0 ? 16 : state->session_capacity * 2;
-        state->sessions =
-            mem_realloc(state->sessions, state->session_capacity * sizeof(*state->sessions));
-    }
-    memmove(&state->sessions[slot + 1], &state->sessions[slot],
-            (state->session_count - slot) * sizeof(*state->sessions));
-    state->session_count++;
-    state->sessions[slot].client_id = client_id;
-    session_init(&state->sessions[slot].session);
+    ARRAY_INSERT(&state->sessions, slot, (struct client_session){.client_id = client_id});
+    session_init(&state->sessions.items[slot].session);
 }
 
 /* NULL: the table is full of live sessions. */
@@ -104,18 +96,18 @@ static struct session *find_or_add_session(struct config_state *state, uint64_t 
                                            uint64_t now_ms)
 {
     size_t slot = session_slot(state, client_id);
-    if (slot < state->session_count && state->sessions[slot].client_id == client_id) {
-        return &state->sessions[slot].session;
+    if (slot < state->sessions.count && state->sessions.items[slot].client_id == client_id) {
+        return &state->sessions.items[slot].session;
     }
-    if (state->session_count >= CONFIG_SESSIONS_MAX) {
+    if (state->sessions.count >= CONFIG_SESSIONS_MAX) {
         sweep_sessions(state, now_ms);
-        if (state->session_count >= CONFIG_SESSIONS_MAX) {
+        if (state->sessions.count >= CONFIG_SESSIONS_MAX) {
             return NULL;
         }
         slot = session_slot(state, client_id);
     }
     insert_session(state, slot, client_id);
-    return &state->sessions[slot].session;
+    return &state->sessions.items[slot].session;
 }
 
 /* ---- commands -------------------------------------------------------------------------------- */
@@ -523,13 +515,13 @@ void config_state_encode(const struct config_state *state, struct buf *out)
     } else {
         history_encode(state->history, out); /* begins with its count, which is at least 1 */
     }
-    put_varint(out, MUTANT(controller_sessions_not_written) ? 0 : state->session_count);
+    put_varint(out, MUTANT(controller_sessions_not_written) ? 0 : state->sessions.count);
     struct buf session;
     buf_init(&session);
-    for (size_t i = 0; i < state->session_count && !MUTANT(controller_sessions_not_written); i++) {
-        put_u64(out, state->sessions[i].client_id);
+    for (size_t i = 0; i < state->sessions.count && !MUTANT(controller_sessions_not_written); i++) {
+        put_u64(out, state->sessions.items[i].client_id);
         buf_clear(&session);
-        session_encode(&state->sessions[i].session, &session);
+        session_encode(&state->sessions.items[i].session, &session);
         put_sized(out, buf_view(&session));
     }
     if (state->level >= CONFIG_LEVEL_V0_2) {
@@ -564,11 +556,11 @@ static int decode_sessions(struct reader *reader, struct config_state *state)
     for (uint64_t i = 0; i < count; i++) {
         uint64_t client_id = get_u64(reader);
         struct bytes bytes = get_sized(reader, SESSION_ENCODED_BYTES_MAX);
-        if (reader->failed || session_slot(state, client_id) != state->session_count) {
+        if (reader->failed || session_slot(state, client_id) != state->sessions.count) {
             return ERR_CORRUPT; /* not ascending */
         }
-        insert_session(state, state->session_count, client_id);
-        if (session_decode(bytes, &state->sessions[i].session) != 0) {
+        insert_session(state, state->sessions.count, client_id);
+        if (session_decode(bytes, &state->sessions.items[i].session) != 0) {
             return ERR_CORRUPT;
         }
     }

@@ -3,6 +3,7 @@
 #ifndef SHARDCTRLER_CONFIG_STATE_H
 #define SHARDCTRLER_CONFIG_STATE_H
 
+#include "base/containers/array.h"
 #include "base/error.h"
 #include "cluster/policy/roles/delta.h"
 #include "proto/messages/messages.h"
@@ -30,9 +31,7 @@ struct config_state {
     struct raft_position applied;
     struct history *history;         /* NULL until CREATE */
     struct roles roles;              /* unchanged before CONFIG_LEVEL_V0_2 */
-    struct client_session *sessions; /* by ascending client_id */
-    size_t session_count;
-    size_t session_capacity;
+    ARRAY(struct client_session) sessions; /* by ascending client_id */
     /* Unchanged before CONFIG_LEVEL_V0_2: */
     bool balances;
     uint32_t moved_count;

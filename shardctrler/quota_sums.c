@@ -2,6 +2,7 @@
 #include "shardctrler/quota_sums.h"
 
 #include "base/bytes.h"
+#include "base/containers/array.h"
 #include "base/min_max.h"
 #include <pthread.h>
 #include <stdlib.h>
@@ -23,8 +24,7 @@ struct told {
 struct quota_sums {
     pthread_mutex_t mutex; /* guards the rest */
     uint64_t term;
-    uint32_t count;
-    struct told *told;
+    ARRAY(struct told) told;
 };
 
 static bool has_shards(const struct config *config, uint64_t group_id)
@@ -45,8 +45,8 @@ static void told_deinit(struct told *told)
 
 static void forget_all(struct quota_sums *sums)
 {
-    for (; sums->count > 0; sums->count--) {
-        told_deinit(&sums->told[sums->count - 1]);
+    for (; sums->told.count > 0; sums->told.count--) {
+        told_deinit(&sums->told.items[sums->told.count - 1]);
     }
 }
 
@@ -60,16 +60,16 @@ struct quota_sums *quota_sums_create(void)
 void quota_sums_destroy(struct quota_sums *sums)
 {
     forget_all(sums);
-    free(sums->told);
+    ARRAY_DEINIT(&sums->told);
     pthread_mutex_destroy(&sums->mutex);
     free(sums);
 }
 
 static struct told *find(const struct quota_sums *sums, uint64_t group_id)
 {
-    for (uint32_t i = 0; i < sums->count; i++) {
-        if (sums->told[i].group_id == group_id) {
-            return &sums->told[i];
+    for (uint32_t i = 0; i < sums->told.count; i++) {
+        if (sums->told.items[i].group_id == group_id) {
+            return &sums->told.items[i];
         }
     }
     return NULL;
@@ -89,14 +89,15 @@ static bool is_silent(const struct told *told, uint64_t now_ns)
 static void sweep(struct quota_sums *sums, const struct config *config, uint64_t now_ns)
 {
     uint32_t kept = 0;
-    for (uint32_t i = 0; i < sums->count; i++) {
-        if (!is_silent(&sums->told[i], now_ns) || has_shards(config, sums->told[i].group_id)) {
-            sums->told[kept++] = sums->told[i];
+    for (uint32_t i = 0; i < sums->told.count; i++) {
+        if (!is_silent(&sums->told.items[i], now_ns) ||
+            has_shards(config, sums->told.items[i].group_id)) {
+            sums->told.items[kept++] = sums->told.items[i];
         } else {
-            told_deinit(&sums->told[i]);
+            told_deinit(&sums->told.items[i]);
         }
     }
-    sums->count = kept;
+    sums->told.count = kept;
 }
 
 /* Adds to an uncounted `use` what the group's earlier leaders may have stored. */
@@ -124,9 +125,8 @@ static struct told *take(struct quota_sums *sums, struct quota_report report,
 {
     struct told *told = find(sums, report.group_id);
     if (told == NULL) {
-        sums->told = mem_realloc(sums->told, (sums->count + 1) * sizeof(*sums->told));
-        told = &sums->told[sums->count++];
-        *told = (struct told){0};
+        ARRAY_PUSH(&sums->told, (struct told){0});
+        told = &sums->told.items[sums->told.count - 1];
     }
     struct history *history = mem_calloc(uses.count + 1, sizeof(*history));
     for (uint32_t i = 0; i < uses.count; i++) {
@@ -172,8 +172,8 @@ static bool is_known_everywhere(const struct owners *owners, const struct quota 
 static struct quota_uses add_up(const struct quota_sums *sums, uint64_t now_ns)
 {
     struct quota_uses all = {0};
-    for (uint32_t i = 0; i < sums->count; i++) {
-        const struct told *told = &sums->told[i];
+    for (uint32_t i = 0; i < sums->told.count; i++) {
+        const struct told *told = &sums->told.items[i];
         for (uint32_t k = 0; k < told->uses.count; k++) {
             struct quota_use use = told->uses.all[k];
             use.counted_ms += (now_ns - min_of(now_ns, told->at_ns)) / NS_PER_MS;

@@ -4,6 +4,7 @@
 #include "cluster/policy/config_plan.h"
 
 #include "base/assert.h"
+#include "base/containers/array.h"
 #include "base/min_max.h"
 #include "base/mutant.h"
 #include "cluster/policy/map_plan.h"
@@ -30,9 +31,7 @@ struct planner {
     uint32_t traced_count; /* the owners of the shards below it follow from the statuses */
     uint64_t first;     /* the lowest number that a group has */
     uint64_t newest;    /* the highest that there will be */
-    struct fact *facts; /* by shard, then number; of one number those told last */
-    size_t fact_count;
-    size_t fact_capacity;
+    ARRAY(struct fact) facts; /* by shard, then number; of one number those told last */
     size_t *starts; /* [shard_count + 1]: of each shard's facts */
 };
 
@@ -199,13 +198,8 @@ static void add_fact(struct planner *planner, uint32_t shard, uint64_t number, u
     if (!told && find_group(planner, owner) == NULL) {
         return;
     }
-    if (planner->fact_count == planner->fact_capacity) {
-        planner->fact_capacity = planner->fact_capacity == 0 ? 64 : planner->fact_capacity * 2;
-        planner->facts =
-            mem_realloc(planner->facts, planner->fact_capacity * sizeof(*planner->facts));
-    }
-    planner->facts[planner->fact_count++] =
-        (struct fact){.shard = shard, .number = number, .owner = owner, .told = told};
+    ARRAY_PUSH(&planner->facts,
+               (struct fact){.shard = shard, .number = number, .owner = owner, .told = told});
 }
 
 /* Whoever was to take it did not answer, and nothing says where to look for it. So it is offered back,
@@ -304,13 +298,13 @@ static int by_shard_and_number(const void *a, const void *b)
 
 static void sort_facts(struct planner *planner)
 {
-    if (planner->fact_count > 0) {
-        qsort(planner->facts, planner->fact_count, sizeof(*planner->facts), by_shard_and_number);
+    if (planner->facts.count > 0) {
+        qsort(planner->facts.items, planner->facts.count, sizeof(struct fact), by_shard_and_number);
     }
     planner->starts = mem_calloc((size_t)planner->shard_count + 1, sizeof(*planner->starts));
     size_t at = 0;
     for (uint32_t shard = 0; shard <= planner->shard_count; shard++) {
-        while (at < planner->fact_count && planner->facts[at].shard < shard) {
+        while (at < planner->facts.count && planner->facts.items[at].shard < shard) {
             at++;
         }
         planner->starts[shard] = at;
@@ -318,9 +312,9 @@ static void sort_facts(struct planner *planner)
     /* What is given back has the first number that nobody knows yet. */
     uint64_t next = planner->newest + 1;
     planner->newest += planner->ranges.repair_map != NULL; /* the last config has no repairs */
-    for (size_t i = 0; i < planner->fact_count; i++) {
-        if (planner->facts[i].number == UINT64_MAX) {
-            planner->facts[i].number = next;
+    for (size_t i = 0; i < planner->facts.count; i++) {
+        if (planner->facts.items[i].number == UINT64_MAX) {
+            planner->facts.items[i].number = next;
             planner->newest = next;
         }
     }
@@ -364,7 +358,7 @@ static uint64_t owner_under(const struct planner *planner, uint32_t shard, uint6
         owner = owner == 0 && holder ? saved->sources[shard] : owner;
     }
     for (size_t i = planner->starts[shard]; i < planner->starts[shard + 1]; i++) {
-        const struct fact *fact = &planner->facts[i];
+        const struct fact *fact = &planner->facts.items[i];
         if (saved != NULL && fact->number <= saved->number) {
             continue;
         }
@@ -404,7 +398,7 @@ static void check_facts(struct planner *planner, uint32_t shard)
 {
     const struct config *newest = last_saved(planner);
     for (size_t i = planner->starts[shard]; i < planner->starts[shard + 1]; i++) {
-        const struct fact *fact = &planner->facts[i];
+        const struct fact *fact = &planner->facts.items[i];
         const struct fact *before = i > planner->starts[shard] ? fact - 1 : NULL;
         const struct config *saved = newest != NULL && fact->number <= newest->number
                                          ? saved_under(planner, fact->number)
@@ -503,7 +497,7 @@ static void miss(struct planner *planner, uint32_t shard)
         complain(planner, PLAN_MISSING, "shard %" PRIu32 ": no group that answered has it", shard);
     }
     for (size_t i = planner->starts[shard]; i < planner->starts[shard + 1]; i++) {
-        planner->facts[i].owner =
+        planner->facts.items[i].owner =
             0; /* whoever is given it later begins with nothing, and not before */
     }
 }
@@ -712,9 +706,9 @@ static uint64_t next_change(const struct planner *planner, uint64_t number)
         uint64_t applied = planner->input->groups[i].config_number;
         next = applied >= number && applied < next ? applied + 1 : next;
     }
-    for (size_t i = 0; i < planner->fact_count; i++) {
-        if (planner->facts[i].number > number && planner->facts[i].number < next) {
-            next = planner->facts[i].number;
+    for (size_t i = 0; i < planner->facts.count; i++) {
+        if (planner->facts.items[i].number > number && planner->facts.items[i].number < next) {
+            next = planner->facts.items[i].number;
         }
     }
     return next;
@@ -807,7 +801,7 @@ void config_plan_make(const struct plan_input *input, struct config_plan *out)
     if (!config_plan_has(out, PLAN_CLAIMED_TWICE) || MUTANT(config_rebuilt_with_two_owners)) {
         make_configs(&planner);
     }
-    free(planner.facts);
+    ARRAY_DEINIT(&planner.facts);
     free(planner.starts);
     map_plan_deinit(&planner.ranges);
 }

@@ -136,16 +136,13 @@ static bool take_line(struct bytes *text, struct line *line)
 /* Finds or adds a family. The result is valid until the next call. */
 static struct exposition_family *family_named(struct exposition *exposition, struct bytes name)
 {
-    for (size_t i = 0; i < exposition->family_count; i++) {
-        if (bytes_equal(exposition->families[i].name, name)) {
-            return &exposition->families[i];
+    for (size_t i = 0; i < exposition->families.count; i++) {
+        if (bytes_equal(exposition->families.items[i].name, name)) {
+            return &exposition->families.items[i];
         }
     }
-    size_t index = exposition->family_count++;
-    exposition->families =
-        mem_realloc(exposition->families, exposition->family_count * sizeof(*exposition->families));
-    exposition->families[index] = (struct exposition_family){.name = name};
-    return &exposition->families[index];
+    ARRAY_PUSH(&exposition->families, (struct exposition_family){.name = name});
+    return &exposition->families.items[exposition->families.count - 1];
 }
 
 static bool belongs_to(const struct line *line, struct bytes family, struct bytes type)
@@ -226,8 +223,8 @@ static void write_comment(struct buf *out, const char *keyword, struct bytes nam
 
 void exposition_write(const struct exposition *exposition, struct buf *out)
 {
-    for (size_t i = 0; i < exposition->family_count; i++) {
-        const struct exposition_family *family = &exposition->families[i];
+    for (size_t i = 0; i < exposition->families.count; i++) {
+        const struct exposition_family *family = &exposition->families.items[i];
         write_comment(out, "HELP", family->name, family->help);
         write_comment(out, "TYPE", family->name, family->type);
         buf_append_bytes(out, buf_view(&family->samples));
@@ -236,9 +233,8 @@ void exposition_write(const struct exposition *exposition, struct buf *out)
 
 void exposition_deinit(struct exposition *exposition)
 {
-    for (size_t i = 0; i < exposition->family_count; i++) {
-        buf_deinit(&exposition->families[i].samples);
+    for (size_t i = 0; i < exposition->families.count; i++) {
+        buf_deinit(&exposition->families.items[i].samples);
     }
-    free(exposition->families);
-    *exposition = (struct exposition){0};
+    ARRAY_DEINIT(&exposition->families);
 }

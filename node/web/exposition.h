@@ -4,10 +4,10 @@
 #define AGENT_WEB_EXPOSITION_H
 
 #include "base/bytes.h"
+#include "base/containers/array.h"
 
 struct exposition { /* zeroed: empty */
-    struct exposition_family *families;
-    size_t family_count;
+    ARRAY(struct exposition_family) families;
 };
 
 struct exposition_labels { /* values that need no escaping */

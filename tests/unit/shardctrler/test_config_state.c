@@ -310,7 +310,7 @@ static void test_sessions_full_refuses_until_idle_ones_expire(void **state)
     assert_int_equal(run_join(fixture, late, 2).header.error, ERR_SESSIONS_FULL);
     fixture->time_ms += SESSION_TTL_MS + 1;
     assert_int_equal(run_join(fixture, late, 2).header.error, 0);
-    assert_int_equal(fixture->state.session_count, 1);
+    assert_int_equal(fixture->state.sessions.count, 1);
 }
 
 /* Until the log says so, a replica does with each entry what one of the first release does. */

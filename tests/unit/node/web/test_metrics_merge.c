@@ -78,7 +78,7 @@ static void test_exposition_malformed_text_adds_nothing(void **state)
     for (size_t i = 0; i < sizeof(texts) / sizeof(texts[0]); i++) {
         struct exposition exposition = {0};
         assert_false(exposition_add(&exposition, bytes_of_string(texts[i]), &FIRST));
-        assert_int_equal(exposition.family_count, 0);
+        assert_int_equal(exposition.families.count, 0);
     }
 }
 
