@@ -1,9 +1,9 @@
 /* The rows of a class of a backup's shards (spread.h), all together in the order of their keys. Redis intents
- * are resolved (intents.h). One thread. */
+ * are resolved (legacy/intents.h). One thread. */
 #ifndef CLIENT_CTL_BACKUP_CLASS_ROWS_H
 #define CLIENT_CTL_BACKUP_CLASS_ROWS_H
 
-#include "backup/restore/intents.h"
+#include "backup/legacy/intents.h"
 #include "base/containers/heap.h"
 
 struct class_source {        /* all borrowed */

@@ -3,8 +3,8 @@
 #ifndef CLIENT_CTL_BACKUP_PASS_H
 #define CLIENT_CTL_BACKUP_PASS_H
 
+#include "backup/legacy/intents.h"
 #include "backup/restore/expiries.h"
-#include "backup/restore/intents.h"
 #include "backup/write/rate.h"
 #include "shardctl/ctl.h"
 

@@ -7,8 +7,8 @@
  * therefore do not depend on a decision that is outside the restored prefix or arrives later.
  *
  * One thread. */
-#ifndef BACKUP_RESTORE_INTENTS_H
-#define BACKUP_RESTORE_INTENTS_H
+#ifndef BACKUP_LEGACY_INTENTS_H
+#define BACKUP_LEGACY_INTENTS_H
 
 #include "backup/restore/past.h"
 #include "base/containers/hash_table.h"

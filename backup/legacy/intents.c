@@ -4,7 +4,7 @@
  *
  * An empty value means that the key is absent. An intent is written with the longest possible TTL,
  * so the time that it has left gives its age. */
-#include "backup/restore/intents.h"
+#include "backup/legacy/intents.h"
 
 #include "base/codec.h"
 #include "base/crc32c.h"
