@@ -66,8 +66,6 @@ struct skv_client {
     uint32_t txn_epoch_count;
     uint64_t group_txns_resume_ns;  /* until then, group_txn.c uses two-phase commit */
     uint64_t group_txns_throttled;  /* the router's count when it last looked */
-    bool has_seen_v0_4;             /* a group has accepted a command of that cluster version */
-    uint64_t next_probe_ns;         /* for that version, after a refusal */
     uint64_t ordered_txns_until_ns; /* until then, a transaction's home is its lowest shard */
     struct waiting_forget *forgets; /* homes.c */
     uint64_t forgets_due_ns;        /* of the oldest */

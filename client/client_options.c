@@ -1,6 +1,5 @@
 /* Translates public commands into operations with options (proto/command.h), and decodes their
- * results. A command uses the oldest encoding that can express it, so that it also works with older
- * servers where possible. */
+ * results. */
 #include "client/client_internal.h"
 
 #include "proto/transaction.h"

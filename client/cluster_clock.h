@@ -15,8 +15,7 @@ struct clock_offset {
 };
 
 /* Blocks until all controllers have answered, or for `timeout_ms`. `level` gets their enum node_level.
- * If no majority has reported its time, it returns SKV_UNAVAILABLE, or SKV_UNSUPPORTED if a controller
- * is older than version 0.4. */
+ * If no majority has reported its time, it returns SKV_UNAVAILABLE. */
 int client_read_clock(struct skv_client *client, uint32_t timeout_ms, struct clock_offset *out,
                       uint32_t *level);
 

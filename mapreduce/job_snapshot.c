@@ -208,22 +208,6 @@ static int write_pinned(const struct snapshot_row *row, struct cluster_snapshot 
     return code;
 }
 
-/* Workers of version 0.2 know only the rows of moments.h. With these they read the same views. */
-static int share_with_old_workers(const struct snapshot_row *row,
-                                  const struct cluster_snapshot *snapshot)
-{
-    int code = SKV_OK;
-    for (uint32_t i = 0; i < snapshot->groups.count && code == SKV_OK; i++) {
-        char key[JOB_KEY_BYTES];
-        json_t *value = json_pack("{s:I}", "moment", (json_int_t)snapshot->groups.items[i].index);
-        (void)snprintf(key, sizeof(key), JOB_TAG "moment/%s/%llu", row->id,
-                       (unsigned long long)snapshot->groups.items[i].id);
-        code = job_put(row->client, key, value);
-        json_decref(value);
-    }
-    return code;
-}
-
 int job_snapshot_create(struct skv_client *client, const char *id, const char *prefix,
                         char why[SKV_ERROR_TEXT_BYTES])
 {
@@ -233,16 +217,8 @@ int job_snapshot_create(struct skv_client *client, const char *id, const char *p
     if (error == ERR_UNSUPPORTED || error == ERR_DENIED) {
         return client_code(error);
     }
-    if (error != 0) {
-        return write_row(&row, encode_pending(&row, 0), NULL);
-    }
-    int code = share_with_old_workers(&row, &snapshot);
-    if (code != SKV_OK) {
-        cluster_snapshot_unpin(client, &snapshot);
-        cluster_snapshot_free(&snapshot);
-        return code;
-    }
-    return write_pinned(&row, &snapshot);
+    return error == 0 ? write_pinned(&row, &snapshot)
+                      : write_row(&row, encode_pending(&row, 0), NULL);
 }
 
 /* ---- a lost snapshot ---- */

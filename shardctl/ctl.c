@@ -409,9 +409,10 @@ static int identify(struct ctl *ctl)
     if (ctl->asks_one_server) {
         return CTL_DONE;
     }
-    if (controller_client_identify(ctl->controller, ctl_deadline_ns(ctl), &ctl->identity, why,
-                                   sizeof(why)) != 0) {
-        return ctl_fail_error(ctl, ERR_WRONG_CLUSTER, true, why);
+    int error = controller_client_identify(ctl->controller, ctl_deadline_ns(ctl), &ctl->identity,
+                                           why, sizeof(why));
+    if (error != 0) {
+        return ctl_fail_error(ctl, error, true, why);
     }
     ctl->cluster_id = ctl->identity.cluster_id != 0 ? ctl->identity.cluster_id : ctl->cluster_id;
     return CTL_DONE;

@@ -3,7 +3,7 @@
  * any reason, go to the caller's `put`. So nothing fails here: only those puts report errors.
  *
  * A delayed Fill must not take effect after a retry, or puts, have replaced it. It needs an empty
- * key range, and (from version 0.4) it is bound to the shard's version.
+ * key range, and it is bound to the shard's version.
  *
  * Rows come in *streams*. The first streams are the hash shards. Each further one has ordered keys,
  * and each of its batches goes to the range shard that has those keys by then.

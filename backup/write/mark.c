@@ -76,12 +76,16 @@ static bool take_snapshot(struct mark_source *source, struct mark *out, char *wh
     if (error != 0) {
         return false;
     }
+    if (!snapshot.linearizable) {
+        (void)snprintf(why, why_size, "a server runs 0.3.0 or earlier");
+        cluster_snapshot_free(&snapshot);
+        return false;
+    }
     ARRAY_RESIZE(&out->versions, snapshot.shard_count);
     shard_map_unref(out->map);
     out->map = snapshot.map->prefix_count > 0 ? shard_map_ref(snapshot.map) : NULL;
     out->kind = MARK_POINT;
-    out->exact = snapshot.linearizable;
-    out->time_ms = snapshot.linearizable ? snapshot.instant_us / 1000 : snapshot.began_ms;
+    out->time_ms = snapshot.instant_us / 1000;
     for (uint32_t i = 0; i < out->versions.count; i++) {
         out->versions.items[i] = snapshot.shards[i].version;
     }
@@ -95,15 +99,17 @@ void mark_take(struct mark_source *source, struct mark *mark)
     /* Positions come first. While a group is down, a snapshot would fail, and would pause writes in the other groups
      * for nothing. */
     bool taken = take_positions(source, mark, why, sizeof(why));
-    bool was_upgraded = !mark->exact && !mark->clocks.unsupported;
-    mark->idle = taken && mark->idle && !was_upgraded;
+    mark->idle = taken && mark->idle;
     taken = taken && (mark->idle || take_snapshot(source, mark, why, sizeof(why)));
+    clock_samples_take(source->client, source->clock, client_shard_count(source->client),
+                       &mark->clocks);
+    if (taken && mark->clocks.unsupported) {
+        (void)snprintf(why, sizeof(why), "%s", skv_code_text(SKV_UNSUPPORTED));
+        taken = mark->idle = false;
+    }
     if (!taken && !source->reported_failure) {
         fprintf(stderr, "note: %s; later times cannot be restored until this is resolved\n", why);
     }
     source->reported_failure = !taken;
-    clock_samples_take(source->client, source->clock, client_shard_count(source->client),
-                       &mark->clocks);
     mark->kind = taken ? mark->kind : MARK_NONE;
-    mark->exact = taken && mark->exact && !mark->clocks.unsupported;
 }

@@ -8,12 +8,11 @@
 
 enum mark_kind {
     MARK_NONE,  /* there was no snapshot: the mark has only clock samples */
-    MARK_POINT, /* a consistent point */
+    MARK_POINT, /* an exact consistent point */
 };
 
 struct mark {
     enum mark_kind kind;
-    bool exact;                  /* as journal_item.exact */
     bool idle;                   /* nothing has changed since the previous point */
     uint64_t time_ms;            /* Unix time by this machine's clock */
     ARRAY(uint64_t) versions;    /* the newest change of each shard */

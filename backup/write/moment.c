@@ -194,8 +194,7 @@ static void init(struct moment *moment, struct skv_client *client,
                               .timeout_ns = timeout_ns,
                               .shard = wanted->shard,
                               .range = wanted->range,
-                              .map_version = wanted->map_version,
-                              .shared = wanted->shared};
+                              .map_version = wanted->map_version};
     ASSERT(sem_init(&moment->pieces[0].answered, 0, 0) == 0);
     ASSERT(sem_init(&moment->pieces[1].answered, 0, 0) == 0);
     ASSERT(sem_init(&moment->sums.answered, 0, 0) == 0);
@@ -217,7 +216,7 @@ int moment_open(struct moment *moment, struct skv_client *client,
 int moment_open_pinned(struct moment *moment, struct skv_client *client,
                        const struct cluster_snapshot *snapshot, uint32_t shard, uint64_t timeout_ns)
 {
-    init(moment, client, &(struct moment_wanted){.shard = shard, .shared = true}, timeout_ns);
+    init(moment, client, &(struct moment_wanted){.shard = shard}, timeout_ns);
     moment->pinned = true;
     /* With index 0, Kv.Scan would return the current rows. */
     if (shard >= snapshot->shard_count || snapshot->shards[shard].index == 0) {
@@ -332,7 +331,7 @@ void moment_close(struct moment *moment)
     if (moment->group != NULL) {
         /* Nothing depends on the answer: what is not let go now is forgotten later. */
         moment->timeout_ns = NS_PER_S;
-        if (moment->index != 0 && !moment->shared && ask_hold(moment, 0, true) == 0) {
+        if (moment->index != 0 && !moment->pinned && ask_hold(moment, 0, true) == 0) {
             (void)wait_for(moment, &moment->sums);
         }
         client_group_release(moment->client, moment->group, moment->shard, 0, NULL);

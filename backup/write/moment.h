@@ -32,7 +32,6 @@ struct moment {
     uint32_t shard;
     struct moment_range range; /* the caller may set it before the first read */
     bool keys_only;            /* likewise */
-    bool shared;
     bool pinned;               /* the view belongs to a cluster snapshot */
     struct asked_group *group; /* NULL: none */
     uint64_t index;            /* in that group's log */
@@ -59,7 +58,6 @@ struct moment_wanted {
     uint64_t index;
     struct moment_range range;
     uint64_t map_version; /* as in RequestHeader */
-    bool shared; /* others read there, too: it is let go when nobody has used it for a while */
 };
 /* Has the shard's group hold on to its rows as they are now, waiting for a group that serves it. In any case
  * moment_close it. */

@@ -52,7 +52,7 @@ struct cluster_identity {
  * quarter of the time to `deadline_ns` has passed (1.5 s at most). *out stays as it is if no
  * cluster is confirmed; controller_client_confirm_first then applies, but waits for no more than
  * that quarter. ERR_WRONG_CLUSTER with `why`: two clusters are tied, or most of the addresses
- * belong to a cluster with another name. */
+ * belong to a cluster with another name. ERR_UNSUPPORTED with `why`: it runs 0.3.0 or earlier. */
 int controller_client_identify(struct controller_client *client, uint64_t deadline_ns,
                                struct cluster_identity *out, char *why, size_t why_size) MUST_USE;
 /* Calls and the watch wait until a cluster is confirmed: at least half of the given addresses report

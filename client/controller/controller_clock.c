@@ -19,7 +19,6 @@ struct poll {
     uint32_t member_count;
     uint32_t level; /* the highest, because a new replica reports an old one until it catches up */
     uint32_t count;
-    bool has_old_member;
     uint64_t replica_ids[CONTROLLER_ENDPOINTS_MAX];
     int64_t lows_ns[CONTROLLER_ENDPOINTS_MAX];
     int64_t highs_ns[CONTROLLER_ENDPOINTS_MAX];
@@ -55,7 +54,6 @@ static void on_status(void *context, const struct rpc_result *result)
             poll->member_count = status->member_count;
         }
     }
-    poll->has_old_member |= decoded && status->header.error == 0 && status->unix_time_ns == 0;
     poll->pending--;
     pthread_cond_signal(&poll->changed);
     pthread_mutex_unlock(&poll->mutex);
@@ -105,7 +103,7 @@ int client_read_clock(struct skv_client *client, uint32_t timeout_ms, struct clo
     pthread_cond_destroy(&poll.changed);
     pthread_mutex_destroy(&poll.mutex);
     if (poll.member_count == 0 || poll.count <= poll.member_count / 2) {
-        return poll.has_old_member ? SKV_UNSUPPORTED : SKV_UNAVAILABLE;
+        return SKV_UNAVAILABLE;
     }
     qsort(poll.lows_ns, poll.count, sizeof(*poll.lows_ns), compare_offsets);
     qsort(poll.highs_ns, poll.count, sizeof(*poll.highs_ns), compare_offsets);

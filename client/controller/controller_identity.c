@@ -282,6 +282,7 @@ struct vote {
     struct rpc_request *request;      /* NULL: it could not be started */
     struct cluster_identity identity; /* cluster_id 0: no usable answer */
     struct controller_report report;
+    bool is_too_old;
 };
 
 struct survey {
@@ -294,6 +295,13 @@ struct survey {
     struct vote votes[CONTROLLER_ADDRESSES_MAX];
 };
 
+/* Nodes report no feature level, so this compares the release. */
+static bool is_too_old(const char *release)
+{
+    return strncmp(release, "0.", 2) == 0 && release[2] >= '0' && release[2] <= '3' &&
+           release[3] == '.';
+}
+
 static void vote_done(void *context, const struct rpc_result *result)
 {
     struct vote *vote = context;
@@ -304,6 +312,7 @@ static void vote_done(void *context, const struct rpc_result *result)
     if (decoded && status->header.error == 0 && status->group_id == 0) {
         vote->identity = (struct cluster_identity){status->cluster_id, status->foundation};
         vote->report = report_of(survey->client, status);
+        vote->is_too_old = is_too_old(status->version);
     }
     survey->refusal_count += decoded && status->header.error == ERR_WRONG_CLUSTER;
     survey->pending--;
@@ -413,6 +422,22 @@ static bool confirm_by_survey(struct controller_client *client, const struct sur
     return false;
 }
 
+/* Only an address of the chosen cluster counts, because a foreign one is ignored. */
+static int refuse_old_release(const struct survey *survey, struct cluster_identity chosen,
+                              char *why, size_t why_size)
+{
+    for (uint32_t i = 0; i < survey->count && chosen.cluster_id != 0; i++) {
+        if (survey->votes[i].is_too_old && supports(survey->votes[i].identity, chosen)) {
+            (void)snprintf(why, why_size,
+                           "%.60s runs shardkv 0.3.0 or earlier, which this client does not "
+                           "support; upgrade the servers, or use a client of their release",
+                           survey->client->endpoints[i].address);
+            return ERR_UNSUPPORTED;
+        }
+    }
+    return 0;
+}
+
 int controller_client_identify(struct controller_client *client, uint64_t deadline_ns,
                                struct cluster_identity *out, char *why, size_t why_size)
 {
@@ -448,6 +473,7 @@ int controller_client_identify(struct controller_client *client, uint64_t deadli
             client->target = tally.winner;
         }
     }
+    error = error != 0 ? error : refuse_old_release(&survey, *out, why, why_size);
     pthread_mutex_unlock(&client->mutex);
     return error;
 }

@@ -41,10 +41,11 @@ struct counting {
     pthread_cond_t answered;
     size_t call_count;
     struct key_counts *sum;
-    bool *is_counted;
+    ARRAY(bool) is_counted;
     uint32_t missing_count;
     bool is_building;
     bool is_map_stale;
+    bool is_refused; /* by a group whose upgrade is not finalized */
 };
 
 static struct bytes shards_of(const struct group_part *part)
@@ -75,7 +76,7 @@ static void assign_shards(struct counting *counting)
     bool is_same_cluster = router_map(client->router)->hash_count == counting->map->hash_count &&
                            router_shard_count(client->router) >= counting->map->shard_count;
     for (uint32_t shard = counting->map->shard_count; is_same_cluster && shard-- > 0;) {
-        if (!counting->is_counted[shard]) {
+        if (!counting->is_counted.items[shard]) {
             struct group_part *part = part_of(counting, router_server_id(client->router, shard));
             part->has_shards = true;
             part->first_shard = shard;
@@ -94,7 +95,7 @@ static void add_response(struct group_part *part, const struct msg_count_respons
     for (uint32_t shard = 0; shard < counting->map->shard_count; shard++) {
         if (msg_scan_has_shard(response->shards, shard) &&
             msg_scan_has_shard(shards_of(part), shard)) {
-            counting->is_counted[shard] = true;
+            counting->is_counted.items[shard] = true;
             counting->missing_count--;
         }
     }
@@ -128,10 +129,10 @@ static void on_reply(void *context, int error, const char *text, struct bytes re
     pthread_mutex_lock(&counting->mutex);
     if (error == 0) {
         add_response(part, &response);
-    } else if (error == ERR_UNSUPPORTED || error == ERR_DENIED) {
+    } else if (error == ERR_DENIED) {
         counting->sum->known = 0;
-        counting->sum->readable |= error == ERR_UNSUPPORTED ? counting->query.databases : 0;
     }
+    counting->is_refused |= error == ERR_UNSUPPORTED;
     counting->is_map_stale |= error == ERR_SHARD_RANGE;
     counting->call_count--;
     pthread_cond_signal(&counting->answered);
@@ -177,7 +178,7 @@ static void restart(struct counting *counting)
     counting->map = map;
     counting->is_map_stale = false;
     *counting->sum = (struct key_counts){.known = counting->databases};
-    counting->is_counted = mem_realloc(counting->is_counted, map->shard_count * sizeof(bool));
+    ARRAY_RESIZE(&counting->is_counted, map->shard_count);
     counting->missing_count = 0;
     struct buf storage = {0};
     struct key_interval keys = key_interval_of_prefix(counting->query.prefix, &storage);
@@ -185,9 +186,9 @@ static void restart(struct counting *counting)
     uint32_t first = 0;
     bool asks_all = map->view != 0 && shard_map_overlap(map, keys, &first) > 0;
     for (uint32_t shard = 0; shard < map->shard_count; shard++) {
-        counting->is_counted[shard] =
+        counting->is_counted.items[shard] =
             !asks_all && !key_interval_overlaps(shard_map_keys(map, shard), keys);
-        counting->missing_count += !counting->is_counted[shard];
+        counting->missing_count += !counting->is_counted.items[shard];
     }
     buf_deinit(&storage);
 }
@@ -230,6 +231,9 @@ static int run_rounds(struct counting *counting, uint64_t timeout_ns)
     for (uint64_t now_ns = started_ns; now_ns < deadline_ns; now_ns = clock_now_ns(clock)) {
         uint32_t missing_count = counting->missing_count;
         run_round(counting, min_of(deadline_ns, now_ns + CALL_NS));
+        if (counting->is_refused) {
+            return SKV_UNSUPPORTED;
+        }
         if (counting->missing_count == 0 || counting->sum->known == 0) {
             return SKV_OK;
         }
@@ -260,7 +264,7 @@ int client_count_redis_keys(struct skv_client *client, const struct key_count_qu
     if (code != SKV_OK) {
         out->known = 0;
     }
-    free(counting.is_counted);
+    ARRAY_DEINIT(&counting.is_counted);
     shard_map_unref(counting.map);
     ARRAY_DEINIT(&counting.parts);
     pthread_cond_destroy(&counting.answered);

@@ -7,8 +7,8 @@
 #include "proto/redis/head_row.h"
 
 /* Blocks. Counts each shard once, at some instant during the call. `out->known` lacks the databases that
- * the user may not read, or that a server cannot count, as before version 0.4. The timeout restarts
- * while a server builds its index, for up to five minutes. Returns a code of shardkv.h. */
+ * the user may not read, or that a server cannot count. The timeout restarts while a server builds
+ * its index, for up to five minutes. Returns a code of shardkv.h. */
 int client_count_redis_keys(struct skv_client *client, const struct key_count_query *query,
                             uint32_t timeout_ms, struct key_counts *out);
 

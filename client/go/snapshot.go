@@ -18,7 +18,7 @@ func (c *Client) Snapshot(ctx context.Context, keys ...string) ([]Entry, error) 
 	switch failure = c.unary(ctx, "SnapshotRead", request, &response); {
 	case failure == nil:
 		return appendEntries(nil, response.Entries), nil
-	case failure.Code == codeTooLarge: // Servers run few streams at a time, and 0.3 has none.
+	case failure.Code == codeTooLarge: // Servers run few streams at a time.
 		return c.streamSnapshot(ctx, request)
 	}
 	return nil, failure

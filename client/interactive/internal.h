@@ -86,7 +86,6 @@ struct tx_reservation {
     bool spans_ranges;   /* a range is in several range shards */
     uint64_t generation; /* grows whenever a shard's reservation ends */
     uint64_t lease_ms;   /* beyond the minimum */
-    bool is_unsupported;
     bool has_waited;
 };
 
@@ -98,8 +97,7 @@ enum read_phase {
     READ_EXPIRIES,
     READ_KEYS,
     READ_RANGES,
-    READ_CONFIRM,
-    READ_BY_TXN
+    READ_CONFIRM
 };
 
 /* The get or scan in progress. */

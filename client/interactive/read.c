@@ -12,13 +12,9 @@
  * all earlier scans.
  *
  * A reservation does not stop expiry, so EXPIRIES drops the rows that have expired during a scan.
- * Afterwards, a scanned row with a TTL also counts as a single read.
- *
- * Before cluster version 0.4, a transaction of conditions replaces the reservation, retries only
- * back off, and scans fail. */
+ * Afterwards, a scanned row with a TTL also counts as a single read. */
 #include "client/interactive/internal.h"
 
-#include "base/assert.h"
 #include "base/mutant.h"
 
 enum {
@@ -193,35 +189,6 @@ static int check_expiries(struct skv_tx *tx)
     return enter(tx, READ_KEYS);
 }
 
-/* Before cluster version 0.4, a transaction of conditions takes the place of the reservation. */
-static int check_by_txn(struct skv_tx *tx)
-{
-    if (tx->round.calls.count == 0) {
-        ARRAY(struct txn_step) steps = {0};
-        for (size_t i = 0; i < hash_table_count(&tx->keys); i++) {
-            const struct tx_key *key = hash_table_at(&tx->keys, i);
-            if (key->is_read || key->is_requested) {
-                ARRAY_PUSH(&steps,
-                           (struct txn_step){.kind = TXN_IF_VERSION,
-                                             .key = key->name,
-                                             .version = key->is_read ? key->version
-                                                                     : key->stored.version});
-            }
-        }
-        ASSERT(steps.count > 0);
-        struct tx_call call = {.op = SKV_TXN, .key = steps.items[0].key};
-        txn_put(&call.value, steps.items, (uint32_t)steps.count);
-        tx__add_call(tx, call);
-        ARRAY_DEINIT(&steps);
-    }
-    if (!tx__round_is_done(tx)) {
-        return SKV_PENDING;
-    }
-    int code = tx->round.calls.items[0].result.code;
-    tx__clear_round(tx);
-    return code == SKV_OK ? succeed(tx) : code == SKV_VERSION_MISMATCH ? SKV_CONFLICT : code;
-}
-
 static int check_keys(struct skv_tx *tx)
 {
     int code = await_reads(tx);
@@ -241,10 +208,7 @@ static int check_keys(struct skv_tx *tx)
     if (is_outdated || (!is_proven && !tx->read.reserves)) {
         return begin_try(tx);
     }
-    if (is_proven) {
-        return succeed(tx);
-    }
-    return enter(tx, tx->reservation.is_unsupported ? READ_BY_TXN : READ_RANGES);
+    return is_proven ? succeed(tx) : enter(tx, READ_RANGES);
 }
 
 static int run_phase(struct skv_tx *tx)
@@ -273,8 +237,6 @@ static int run_phase(struct skv_tx *tx)
     case READ_CONFIRM:
         code = tx__confirm(tx);
         return code == SKV_OK ? succeed(tx) : code == SKV_RETRY ? begin_try(tx) : code;
-    case READ_BY_TXN:
-        return check_by_txn(tx);
     }
     return code;
 }

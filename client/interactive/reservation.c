@@ -215,14 +215,7 @@ static int acquire(struct skv_tx *tx, uint64_t age_max_ns)
 
 int tx__reserve(struct skv_tx *tx)
 {
-    int code = tx->reservation.is_unsupported ? SKV_UNSUPPORTED
-                                              : acquire(tx, lease_ms(tx) * NS_PER_MS / 3);
-    if (code != SKV_UNSUPPORTED) {
-        return code;
-    }
-    tx->reservation.is_unsupported = true;
-    tx__release(tx, false);
-    return tx->ranges.count == 0 ? SKV_OK : SKV_UNSUPPORTED;
+    return acquire(tx, lease_ms(tx) * NS_PER_MS / 3);
 }
 
 static int take_cancels(struct skv_tx *tx)

@@ -31,9 +31,9 @@
  *
  * Log indexes may repeat after a recovery, so the client compares them only within one
  * connection. A follower read has a span, and a stale read has none. A reply has no bounds if
- * the server is older than 0.4 or refuses a part of the batch; skv_snapshot then uses the
- * snapshot protocol at once. The simulation sim.MultiKeyReads checks the rule during
- * transactions, expiries, migrations and crashes. */
+ * the server refuses a part of the batch; skv_snapshot then uses the snapshot protocol at once.
+ * The simulation sim.MultiKeyReads checks the rule during transactions, expiries, migrations and
+ * crashes. */
 #include "client/router/read_span.h"
 
 #include "base/min_max.h"

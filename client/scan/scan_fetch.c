@@ -98,10 +98,8 @@ void scan_merge_failed(struct scan_merge *merge, uint32_t shard, uint64_t now_ns
     scan__place(merge, lane);
 }
 
-/* Cuts off what lies outside the range, which a server of release 0.1.0 does not know; *over when there
- * was any. ERR_PROTOCOL: the rows are not in order, or begin before `start`. */
-static int check_rows(const struct scan_merge *merge, struct bytes start, struct piece *piece,
-                      bool *over)
+/* ERR_PROTOCOL: the rows are not in order, begin before `start`, or pass the end of the range. */
+static int check_rows(const struct scan_merge *merge, struct bytes start, const struct piece *piece)
 {
     const struct scan_range *range = merge->options.range;
     struct bytes end = buf_view(range->backward ? &range->after : &range->before);
@@ -114,8 +112,7 @@ static int check_rows(const struct scan_merge *merge, struct bytes start, struct
             return ERR_PROTOCOL;
         }
         if (end.size > 0 && scan__order(merge, key, end) >= 0 && !MUTANT(scan_passes_its_end)) {
-            piece->count = i;
-            *over = true;
+            return ERR_PROTOCOL;
         }
         start = key;
     }
@@ -244,15 +241,11 @@ int scan_merge_take(struct scan_merge *merge, uint32_t shard, struct msg_scan_re
     *bytes = (struct buf){0};
     response->rows = NULL;
     response->row_count = 0;
-    bool over = response->end;
-    int error = merge->options.range->backward && !response->ranged &&
-                        !MUTANT(forward_page_taken_as_reverse)
-                    ? ERR_UNSUPPORTED
-                    : 0;
-    if (error == 0) {
-        error = check_rows(merge, fetch_start(merge, lane), piece, &over);
-    }
-    if (error == 0 && piece->count == 0 && !over) {
+    /* A server that does not confirm the bounds and the direction has ignored them. */
+    int error = response->ranged || MUTANT(forward_page_taken_as_reverse)
+                    ? check_rows(merge, fetch_start(merge, lane), piece)
+                    : ERR_UNSUPPORTED;
+    if (error == 0 && piece->count == 0 && !response->end) {
         error = ERR_BUSY;
     }
     if (error != 0) {
@@ -264,6 +257,6 @@ int scan_merge_take(struct scan_merge *merge, uint32_t shard, struct msg_scan_re
     lane->failures = 0;
     lane->retry_ns = 0;
     note_version(merge, lane, response->shard_version);
-    take_piece(merge, lane, piece, over);
+    take_piece(merge, lane, piece, response->end);
     return 0;
 }

@@ -1,7 +1,7 @@
 /* The start of a scan over all shards, during which the merge has one lane for each group, and the
  * leaders merge their shards. Such a page costs the leader a seek in each shard, so a long scan
  * continues with one lane for each shard. So does a scan after any failure: that path handles
- * migrations, locked keys and servers before 0.3.
+ * migrations and locked keys.
  *
  * This module maps lanes to shards, sizes the pages, and tracks which shards changed across both
  * phases. Pure; one owner at a time. */

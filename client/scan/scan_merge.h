@@ -48,7 +48,7 @@ bool scan_merge_next_fetch(struct scan_merge *merge, uint64_t now_ns, struct sca
 struct buf *scan_merge_boundary(struct scan_merge *merge, uint32_t shard);
 
 /* An answer without an error, and the bytes that its rows lie in. takes both. Otherwise it counts as
- * failed: ERR_UNSUPPORTED the server cannot read backward; ERR_PROTOCOL the rows are not those that
+ * failed: ERR_UNSUPPORTED the server ignores bounds; ERR_PROTOCOL the rows are not those that
  * were asked for; ERR_BUSY there was nothing in it. */
 int scan_merge_take(struct scan_merge *merge, uint32_t shard, struct msg_scan_response *response,
                     struct buf *bytes, uint64_t now_ns) MUST_USE;

@@ -1,5 +1,5 @@
 /* Bounds of keys. A key has at most KEY_BYTES_MAX bytes, so each has one right before it, and every
- * bound can be said as the servers of all releases take it: 'after this key'. */
+ * bound can be said as the servers take it: 'after this key'. */
 #include "client/scan/scan_range.h"
 
 #include "base/assert.h"

@@ -1,9 +1,5 @@
 /* See cluster_snapshot.h.
  *
- * Until an upgrade from 0.2 is finalized, only the leader renews and releases views. A follower drops
- * its view after ten idle minutes or 64 newer snapshots. A reader that needs that view, such as a
- * backup or a read after a failover, then treats the snapshot as lost.
- *
  * Keys expire by the clock of their group, and no pause can stop that. A view omits the keys
  * that had expired at its entry, and has the TTLs of that entry. If the Validate round takes
  * over a second, the client takes a pinned snapshot again, up to three times.

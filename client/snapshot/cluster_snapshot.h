@@ -45,7 +45,7 @@ struct cluster_snapshot {
     uint32_t shard_count; /* of `map` */
     struct snapshot_shard *shards;       /* [shard_count] */
     ARRAY(struct snapshot_group) groups; /* those that `shards` names */
-    /* False if the options did not ask for it, or a leader is older than 0.4. */
+    /* False if the options did not ask for it, or have a `range`. */
     bool linearizable;
     /* Unix time by the caller's clock. The snapshot contains all that was acknowledged before
      * `instant_us`. It contains nothing that was sent after `ended_ms`, or after `instant_us` if it
@@ -73,9 +73,8 @@ struct cluster_snapshot_options {
 };
 
 /* gives *out, to be freed by cluster_snapshot_free. On an error *out is empty and `why` explains.
- * ERR_UNSUPPORTED: a server runs a version before 0.3, or the group has not finished its
- * upgrade from 0.1. ERR_DENIED. ERR_TIMEOUT, ERR_UNAVAILABLE: a group that is needed did not
- * answer, or a committed transaction could not be completed in time. */
+ * ERR_UNSUPPORTED: a group's upgrade is not finalized. ERR_DENIED. ERR_TIMEOUT, ERR_UNAVAILABLE: a
+ * group that is needed did not answer, or a committed transaction did not complete in time. */
 int cluster_snapshot_take(struct skv_client *client, const struct cluster_snapshot_options *options,
                           struct cluster_snapshot *out, char *why, size_t why_size) MUST_USE;
 

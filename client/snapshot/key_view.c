@@ -168,9 +168,7 @@ static int fetch(struct key_view *view, const struct snapshot_part *needed, uint
         router_note_denied(view->client->router, needed->text);
         pthread_mutex_unlock(&view->client->mutex);
     }
-    /* After a failover in a rolling upgrade, the leader may not know the step. */
-    bool lost = needed->error == ERR_INVALID ||
-                cluster_snapshot_note_read(view->client, needed->group, sent_ns, needed->error);
+    bool lost = cluster_snapshot_note_read(view->client, needed->group, sent_ns, needed->error);
     return lost ? ERR_NOT_FOUND : needed->error;
 }
 

@@ -22,8 +22,7 @@ struct key_view_options {
     uint64_t deadline_ns;
 };
 
-/* Takes a linearizable snapshot of the keys. gives *out. ERR_UNSUPPORTED: a leader is older than
- * 0.4. Otherwise as cluster_snapshot_take. */
+/* Takes a linearizable snapshot of the keys. gives *out. Errors are as for cluster_snapshot_take. */
 int key_view_open(struct skv_client *client, const struct key_view_options *options,
                   struct key_view **out) MUST_USE;
 

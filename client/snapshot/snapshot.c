@@ -43,31 +43,6 @@ static int get_all(struct skv_client *client, const struct snapshot_wanted *want
                             wanted->rows, wanted->bytes_max, overlap);
 }
 
-/* For servers before version 0.3: a transaction of conditions confirms the versions that were
- * read. It can time out while the keys change all the time. */
-static int confirm_by_txn(struct skv_client *client, const struct snapshot_wanted *wanted)
-{
-    struct skv_step *steps = mem_calloc(wanted->key_count, sizeof(*steps));
-    int code = SKV_OK;
-    while (code == SKV_OK) {
-        struct skv_result result;
-        for (uint32_t i = 0; i < wanted->key_count; i++) {
-            steps[i] = (struct skv_step){.kind = SKV_IF_VERSION,
-                                         .key = wanted->keys[i].key,
-                                         .key_size = wanted->keys[i].size,
-                                         .version = wanted->rows[i].version};
-        }
-        code = skv_txn(client, steps, wanted->key_count, sizeof(*steps), left_ms(client, wanted),
-                       &result);
-        if (code != SKV_VERSION_MISMATCH) {
-            break;
-        }
-        code = left_ms(client, wanted) > 0 ? get_all(client, wanted, NULL) : SKV_TIMEOUT;
-    }
-    free(steps);
-    return code;
-}
-
 /* A read of a silent group leaves time for another snapshot. */
 static uint64_t read_deadline_ns(const struct skv_client *client,
                                  const struct snapshot_wanted *wanted)
@@ -139,18 +114,14 @@ static int read_together(struct skv_client *client, struct snapshot_wanted *want
             return code;
         }
         if (overlap.first_id == UINT64_MAX) {
-            break; /* a server is older than 0.4, or a rate limit has split a batch */
+            break; /* a rate limit has split a batch */
         }
     }
     if (has_large_values(wanted)) {
-        int error = read_views(client, wanted);
-        if (error != ERR_UNSUPPORTED) {
-            return client_code(error);
-        }
+        return client_code(read_views(client, wanted));
     }
     struct snapshot_taken taken;
-    int error = snapshot__take(client, wanted, &taken, why, sizeof(why));
-    return error == ERR_UNSUPPORTED ? confirm_by_txn(client, wanted) : client_code(error);
+    return client_code(snapshot__take(client, wanted, &taken, why, sizeof(why)));
 }
 
 int skv_snapshot(struct skv_client *client, const struct skv_key *keys, size_t count,

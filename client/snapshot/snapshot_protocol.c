@@ -47,7 +47,7 @@
  *
  * If the client or a group fails during the last round, the deferral ends after eight times the
  * previous round. This limit is at least 50 ms, and doubles with each conflict up to 500 ms. A
- * leader older than 0.4 does not confirm the barrier. The snapshot is then serializable, and no
+ * leader confirms no such barrier for a range of keys. The snapshot is then serializable, and no
  * write is deferred. */
 #include "client/snapshot/snapshot_protocol.h"
 
@@ -356,8 +356,6 @@ static enum outcome add_keys(struct run *run)
             part->pending = part->request.keys.count > 0;
         }
         if (!call_round(run)) {
-            /* A server before 0.4 does not know the step. */
-            run->error = run->error == ERR_INVALID ? ERR_UNSUPPORTED : run->error;
             return OUTCOME_ERROR;
         }
         if (any_conflict(run)) {
@@ -471,7 +469,7 @@ static bool plan_round(struct run *run, struct observed observed)
     if (run->taken.linearizable && !all_linearizable(run)) {
         run->taken.linearizable = false;
         run->defer = false;
-        return true; /* replaces the barriers of the newer leaders */
+        return true; /* replaces the barriers that were confirmed */
     }
     if (run->defer && settled) {
         return false;

@@ -7,8 +7,7 @@
  * of its entry.
  *
  * A participant names a coordinator by its own map. If the client's map may differ there, the
- * client waits for that transaction as for a committed one. This also covers clients before 0.4,
- * which cannot ask a range shard.
+ * client waits for that transaction as for a committed one.
  *
  * Bounds may differ after a lost snapshot. An export therefore compares all ordered keys as one
  * shard, and a map task names keys instead of range shards. */

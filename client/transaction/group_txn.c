@@ -1,23 +1,18 @@
 /* Sends a cross-shard transaction as one command if one group serves all its shards, and falls back
  * to two-phase commit if the group declines it (docs/internals/transactions.md).
  *
- * OP_OPTION_AS_PARTS needs cluster version 0.4, so a client first probes for that with a command
- * that has no effect. The transaction cannot be the probe: if its first attempt were lost, a refusal
- * of the retry would leave its outcome unknown.
- *
  * The session of the first key's shard records the result, and that shard's metrics count the
  * command. With a request ID, the lowest shard does both. The library also falls back at a full
  * quota or disk, and if the appended values are too large for one command.
  *
- * The Redis gateway's group transactions need only version 0.3. The library's need 0.4, because
- * rate limits and request records treat them like a two-phase commit.
+ * The library's group transactions have OP_OPTION_AS_PARTS, so rate limits and request records
+ * treat them like a two-phase commit. The Redis gateway's do not.
  *
  * A group transaction takes effect at its entry. No lock conflicts with it, so it sees every
  * committed transaction, and changes no key that a prepared one has read. */
 #include "client/client_internal.h"
 
 #include "base/mutant.h"
-#include "base/rng.h"
 #include "client/transaction/txn_keys.h"
 #include "proto/access.h"
 #include "proto/transaction.h"
@@ -26,9 +21,8 @@
 #include <string.h>
 
 /* How long the client uses only two-phase commit after each of these events. */
-#define DECLINED_PAUSE_NS    (100 * NS_PER_MS)
-#define THROTTLED_PAUSE_NS   (5 * NS_PER_S)
-#define UNSUPPORTED_PAUSE_NS (60 * NS_PER_S)
+#define DECLINED_PAUSE_NS  (100 * NS_PER_MS)
+#define THROTTLED_PAUSE_NS (5 * NS_PER_S)
 
 struct attempt {
     struct skv_client *client;
@@ -63,7 +57,7 @@ static bool spans_one_group(struct attempt *attempt, const struct txn_step *step
             return false;
         }
         is_needed |= shard != first;
-        /* The group would otherwise take it for a command of a client before 0.4. */
+        /* The group refuses a step on an ordered key in such a command for a hash shard. */
         if (!attempt->as_parts && shard_map_is_range(map, shard)) {
             attempt->home = steps[i].key;
         }
@@ -116,12 +110,6 @@ static void deliver(struct attempt *attempt, const struct skv_result *result)
     free(attempt);
 }
 
-/* takes `attempt` */
-static void fail(struct attempt *attempt, int code)
-{
-    deliver(attempt, &(struct skv_result){.outcome = SKV_NOT_DONE, .code = code});
-}
-
 /* Sets the command's timeout to what remains of it. */
 static int update_timeout(struct attempt *attempt)
 {
@@ -137,16 +125,11 @@ static int update_timeout(struct attempt *attempt)
 static void fall_back(struct attempt *attempt, const struct skv_result *result)
 {
     struct skv_client *client = attempt->client;
-    pthread_mutex_lock(&client->mutex);
-    if (result->code == SKV_UNSUPPORTED && attempt->as_parts) {
-        client->has_seen_v0_4 = false;
-        client->next_probe_ns = clock_now_ns(client->clock) + UNSUPPORTED_PAUSE_NS;
-    } else if (result->code == SKV_UNSUPPORTED) {
-        pause_until(client, clock_now_ns(client->clock) + UNSUPPORTED_PAUSE_NS);
-    } else if (result->code == SKV_INVALID && result->version != RESULT_ID_RECORDED) {
+    if (result->code == SKV_INVALID && result->version != RESULT_ID_RECORDED) {
+        pthread_mutex_lock(&client->mutex);
         pause_until(client, clock_now_ns(client->clock) + DECLINED_PAUSE_NS);
+        pthread_mutex_unlock(&client->mutex);
     }
-    pthread_mutex_unlock(&client->mutex);
     int error = update_timeout(attempt);
     if (error == 0) {
         error =
@@ -154,7 +137,8 @@ static void fall_back(struct attempt *attempt, const struct skv_result *result)
                               attempt->manner | CLIENT_TWO_PHASE, attempt->done, attempt->context);
     }
     if (error != 0) {
-        fail(attempt, result->code == SKV_NO_SPACE ? SKV_NO_SPACE : client_code(error));
+        int code = result->code == SKV_NO_SPACE ? SKV_NO_SPACE : client_code(error);
+        deliver(attempt, &(struct skv_result){.outcome = SKV_NOT_DONE, .code = code});
     } else {
         free(attempt);
     }
@@ -171,7 +155,6 @@ static void on_result(void *context, const struct skv_result *result)
 {
     struct attempt *attempt = context;
     bool is_declined = result->code == CLIENT_SHARD_RANGE || result->code == SKV_INVALID ||
-                       result->code == SKV_UNSUPPORTED ||
                        (attempt->as_parts && may_fit_in_parts(result));
     if (result->outcome == SKV_NOT_DONE && is_declined) {
         fall_back(attempt, result);
@@ -193,42 +176,6 @@ static int send_txn(struct attempt *attempt, uint32_t manner)
                                  (void *[]){attempt}, &started);
 }
 
-static void on_probe(void *context, const struct skv_result *result)
-{
-    struct attempt *attempt = context;
-    if (result->code == SKV_UNSUPPORTED || result->code == SKV_INVALID) {
-        fall_back(attempt, result);
-        return;
-    }
-    if (result->outcome != SKV_DONE) {
-        fail(attempt, result->code);
-        return;
-    }
-    pthread_mutex_lock(&attempt->client->mutex);
-    attempt->client->has_seen_v0_4 = true;
-    pthread_mutex_unlock(&attempt->client->mutex);
-    int error = update_timeout(attempt);
-    error = error != 0 ? error : send_txn(attempt, attempt->manner);
-    if (error != 0) {
-        fail(attempt, client_code(error));
-    }
-}
-
-/* Forgets a transaction that does not exist, with an option of version 0.4. */
-static int send_probe(struct attempt *attempt, uint32_t manner)
-{
-    struct buf value = {0};
-    const struct txn_id id = {{rng_seed_from_system(), rng_seed_from_system()}};
-    txn_part_put(&value, &(struct txn_part){.verb = TXN_FORGET, .id = id});
-    const struct skv_command command =
-        client__part_command(attempt->home, buf_view(&value), attempt->command.timeout_ms);
-    atomic_uint started = 0;
-    int error = client_start_together(attempt->client, &command, NULL, 1, manner | CLIENT_OVERDRAFT,
-                                      on_probe, (void *[]){attempt}, &started);
-    buf_deinit(&value);
-    return error;
-}
-
 /* gives. A copy that owns its command's key and value. */
 static struct attempt *copy_attempt(const struct attempt *fields)
 {
@@ -247,18 +194,14 @@ static int start(struct attempt *fields, uint32_t manner)
     struct skv_client *client = fields->client;
     const struct skv_command *command = &fields->command;
     uint64_t now_ns = clock_now_ns(client->clock);
-    pthread_mutex_lock(&client->mutex);
-    bool probes = fields->as_parts && !client->has_seen_v0_4;
-    bool is_unsupported = probes && now_ns < client->next_probe_ns;
-    pthread_mutex_unlock(&client->mutex);
-    if (is_unsupported || !is_eligible(fields, now_ns)) {
+    if (!is_eligible(fields, now_ns)) {
         return ERR_NOT_FOUND;
     }
     fields->manner = manner & CLIENT_SHORT_WAIT;
     fields->deadline_ns = now_ns + command->timeout_ms * NS_PER_MS;
     struct attempt *attempt =
         fields->as_parts ? copy_attempt(fields) : mem_dup(fields, sizeof(*fields));
-    int error = probes ? send_probe(attempt, manner) : send_txn(attempt, manner);
+    int error = send_txn(attempt, manner);
     if (error != 0) {
         free(attempt);
     }

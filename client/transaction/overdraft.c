@@ -30,8 +30,7 @@ struct retry {
 static void finish(void *context, const struct skv_result *result)
 {
     struct retry *retry = context;
-    bool is_too_old = result->outcome == SKV_NOT_DONE && result->code == SKV_UNSUPPORTED;
-    retry->txn.done(retry->txn.context, is_too_old ? &retry->txn.result : result);
+    retry->txn.done(retry->txn.context, result);
     buf_deinit(&retry->packed);
     free(retry->steps);
     free(retry);

@@ -258,7 +258,7 @@ static void restore_order(struct txn_across *across)
     }
 }
 
-/* All attempts of a request must meet at one home, also those of older clients. */
+/* All attempts of a request must meet at one home, whichever client sends them. */
 static void choose_home(struct txn_across *across)
 {
     struct skv_client *client = across->client;

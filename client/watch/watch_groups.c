@@ -120,7 +120,6 @@ static void group_closed(void *context, struct rpc_stream *stream, int error, co
     struct watched_group *group = context;
     struct watch_room *room = group->room;
     struct rpc_channel *channel = group->channel;
-    bool unsupported = error == ERR_UNSUPPORTED;
     pthread_mutex_lock(&room->mutex);
     uint64_t now_ns = clock_now_ns(room->client->clock);
     LOG_DBG("watch.closed", "group=%" PRIu64 " error=%s leader=%s failures=%u", group->id,
@@ -138,14 +137,6 @@ static void group_closed(void *context, struct rpc_stream *stream, int error, co
     }
     while (group->parts != NULL) {
         struct watch_part *part = group->parts;
-        if (unsupported) {
-            part->watch->refusal = error;
-            (void)snprintf(part->watch->refusal_text, sizeof(part->watch->refusal_text),
-                           "a server of group %llu runs an earlier version without watches; "
-                           "upgrade it",
-                           (unsigned long long)group->id);
-            pthread_cond_signal(&part->watch->changed);
-        }
         if (group->failures % FAILURES_DOUBT == 0) {
             doubt(room, part, group);
         }

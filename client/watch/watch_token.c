@@ -4,13 +4,8 @@
  *     for each part: varint the change it is behind, varint the group that told it,
  *     in format 2: u64 instance ID of the controllers
  *
- * Version 0.2 reads only format 1, and allows no extra bytes. It does ignore a group that the config
- * does not list, and asks the shard's owner instead. So format 1 carries a fingerprint of the
- * instance ID in the first part's group:
- *
- *     16 bits MARK_TAG, 28 bits fingerprint, 20 bits group ID
- *
- * Format 2 is written only if that group ID needs more bits.
+ * Format 1 is written only if that ID is unknown. legacy/token_mark.h reads the ID from the format 1
+ * of earlier releases.
  *
  * A watch with spans writes format 3. It is format 2 with the spans before the hash shards' parts:
  *
@@ -19,8 +14,8 @@
  * A bound is the length that it shares with the previous bound, and the sized rest.
  *
  * Positions are only comparable within one history. A token that names other controllers, or another
- * number of shards, resumes with `lost`. Within one cluster, and for a token of 0.2, the version floor has
- * the same effect (proto/version_floor.h).
+ * number of shards, resumes with `lost`. Within one cluster, and for a token without an instance ID, the
+ * version floor has the same effect (proto/version_floor.h).
  *
  * Thread: room->mutex. */
 #include "client/watch/watch_internal.h"
@@ -28,6 +23,7 @@
 #include "base/codec.h"
 #include "base/crc32c.h"
 #include "base/mutant.h"
+#include "client/legacy/token_mark.h"
 
 enum { TOKEN_FORMAT_PLAIN = 1, TOKEN_FORMAT_INSTANCE = 2, TOKEN_FORMAT_SPANS = 3 };
 enum {
@@ -35,27 +31,6 @@ enum {
     /* Once decoded. A watch that lags may have the bounds of several maps. */
     TOKEN_SPAN_BYTES_MAX = 4 * SHARD_MAP_KEY_BYTES_MAX,
 };
-
-enum { MARK_TAG = 0xfe1d, MARK_TAG_SHIFT = 48, MARK_GROUP_BITS = 20 };
-#define MARK_GROUP_MAX ((UINT64_C(1) << MARK_GROUP_BITS) - 1)
-
-/* Instance IDs are random, so any of their bits are a fingerprint. */
-static uint64_t mark_group(uint64_t group_id, uint64_t instance_id)
-{
-    uint64_t fingerprint = instance_id & ((UINT64_C(1) << (MARK_TAG_SHIFT - MARK_GROUP_BITS)) - 1);
-    return (uint64_t)MARK_TAG << MARK_TAG_SHIFT | fingerprint << MARK_GROUP_BITS | group_id;
-}
-
-/* Removes the mark from *group_id, if it has one. True: the mark names other controllers. */
-static bool unmark_group(uint64_t *group_id, uint64_t instance_id)
-{
-    uint64_t marked = *group_id;
-    if (marked >> MARK_TAG_SHIFT != MARK_TAG) {
-        return false;
-    }
-    *group_id = marked & MARK_GROUP_MAX;
-    return instance_id != 0 && marked != mark_group(*group_id, instance_id);
-}
 
 static uint32_t token_sum(const struct skv_watch *watch, struct bytes rest)
 {
@@ -92,9 +67,7 @@ void watch__token_encode(const struct skv_watch *watch, struct router_identity c
                          struct buf *out)
 {
     bool has_spans = watch->delivered.list.count > 0;
-    bool marks =
-        !has_spans && cluster.instance_id != 0 && watch->parts.items[0]->home <= MARK_GROUP_MAX;
-    bool appends = has_spans || (cluster.instance_id != 0 && !marks);
+    bool appends = has_spans || cluster.instance_id != 0;
     buf_clear(out);
     put_u8(out, has_spans ? TOKEN_FORMAT_SPANS
                 : appends ? TOKEN_FORMAT_INSTANCE
@@ -111,8 +84,7 @@ void watch__token_encode(const struct skv_watch *watch, struct router_identity c
     for (size_t i = 0; i < count; i++) {
         bool replaced = watch->parts.items[i]->replacements != cluster.replacements;
         put_varint(out, replaced ? WATCH_POSITION_LOST : watch->parts.items[i]->given);
-        uint64_t home = watch->parts.items[i]->home;
-        put_varint(out, i == 0 && marks ? mark_group(home, cluster.instance_id) : home);
+        put_varint(out, watch->parts.items[i]->home);
     }
     if (appends) {
         put_u64(out, cluster.instance_id);
@@ -201,7 +173,7 @@ static int get_positions(struct skv_watch *watch, uint64_t instance_id, uint8_t 
         part->given = part->after;
         part->home = get_varint(reader);
         part->placed = true;
-        if (i == 0 && format == TOKEN_FORMAT_PLAIN && unmark_group(&part->home, instance_id)) {
+        if (i == 0 && format == TOKEN_FORMAT_PLAIN && token_mark_remove(&part->home, instance_id)) {
             return ERR_WRONG_CLUSTER;
         }
     }

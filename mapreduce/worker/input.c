@@ -3,12 +3,12 @@
 #include "mapreduce/worker/task.h"
 
 #include "backup/formats/import/source.h"
+#include "backup/write/moment.h"
 #include "base/codec.h"
 #include "base/min_max.h"
 #include "base/threads/ticker.h"
 #include "mapreduce/hex_key.h"
 #include "mapreduce/job_snapshot.h"
-#include "mapreduce/moments.h"
 #include "mapreduce/worker/broker.h"
 
 #include <errno.h>
@@ -164,17 +164,18 @@ static const json_t *snapshot_field(const struct task *task, const char *name)
     return json_object_get(json_object_get(task->order, "snapshot"), name);
 }
 
-/* As moments_open, from the job's cluster snapshot if it has one. */
-static int open_shard(struct task *task, const struct moments_wanted *wanted, struct moment *out)
+/* Opens the shard in the job's snapshot, and reads the first page of its rows. */
+static int open_shard(struct task *task, uint32_t shard, const struct moment_range *range,
+                      struct moment *out)
 {
-    struct skv_client *client = task_cluster(task);
     struct cluster_snapshot snapshot;
     if (!job_snapshot_decode(json_object_get(task->order, "snapshot"), &snapshot)) {
-        return moments_open(out, client, wanted);
+        task_fail(task, "the job has no snapshot of its input; submit it again with the current "
+                        "shardctl");
     }
-    int error = moment_open_pinned(out, client, &snapshot, wanted->shard, ANSWER_NS);
+    int error = moment_open_pinned(out, task_cluster(task), &snapshot, shard, ANSWER_NS);
     cluster_snapshot_free(&snapshot);
-    out->range = wanted->range;
+    out->range = *range;
     out->map_version = max_of((uint64_t)json_integer_value(snapshot_field(task, "map_version")),
                               SHARD_MAP_FIRST_VERSION);
     return error != 0 ? error : moment_read(out);
@@ -186,13 +187,8 @@ static void read_shard(struct task *task, uint32_t shard, const struct moment_ra
 {
     struct moment moment;
     struct ticker *keeper = NULL;
-    const struct moments_wanted wanted = {.job =
-                                              json_string_value(json_object_get(task->job, "id")),
-                                          .shard = shard,
-                                          .shard_count = (uint32_t)number_of(task, "shard_count"),
-                                          .range = *range};
     atomic_store(&task->page->waits, true);
-    int error = open_shard(task, &wanted, &moment);
+    int error = open_shard(task, shard, range, &moment);
     if (error == 0 && ticker_create("moment-keeper", KEEP_EVERY_NS, keep, &moment, &keeper) != 0) {
         task_fail(task, "cannot start a thread");
     }
@@ -207,10 +203,10 @@ static void read_shard(struct task *task, uint32_t shard, const struct moment_ra
     }
     if (error != 0) {
         bool group_is_unknown = moment.group == NULL && moment.index != 0;
-        bool lost = moment.pinned && (group_is_unknown || moment_is_lost(&moment, error));
+        bool lost = group_is_unknown || moment_is_lost(&moment, error);
         task->page->snapshot_lost = lost;
         task_fail(task, "%scannot read shard %u: %s", lost ? "the job's snapshot is lost: " : "",
-                  wanted.shard, moment.why[0] != '\0' ? moment.why : err_text(error));
+                  shard, moment.why[0] != '\0' ? moment.why : err_text(error));
     }
     ticker_destroy(keeper);
     moment_close(&moment);
@@ -270,7 +266,7 @@ static void read_shards(struct task *task, input_row_fn each, void *context)
         return;
     }
     if (ordered && snapshot_field(task, "ranges") == NULL) {
-        task_fail(task, "ordered keys need a cluster snapshot; upgrade all servers and workers");
+        task_fail(task, "the job's snapshot lacks its ordered keys; submit the job again");
     }
     struct buf after = hex_key_decode(json_object_get(task->input, "after"));
     struct buf before = hex_key_decode(json_object_get(task->input, "until"));

@@ -163,7 +163,7 @@ void task_reduce(struct task *task); /* task_reduce.c */
 void task_commit(struct task *task); /* task_commit.c */
 
 /* The path of a map task's input, or NULL if it reads rows. A file that needs decoding is given as
- * "encoded_file", so that workers of version 0.2 refuse the task instead of misreading it. */
+ * "encoded_file". */
 const char *input_path(const struct task *task);
 /* Every row of the task's input (input.c). `id` is for task_enter_row. */
 typedef void (*input_row_fn)(void *context, uint64_t id, struct bytes key, struct bytes value);

@@ -3,7 +3,7 @@
  * Each attempt at a task draws a random ticket. The attempt's ID, which appears in file names, is a
  * hash of it. The ticket itself is stored only in the map task's result, which other submitters
  * cannot read. A reduce task asks for map-NUMBER-TICKET-N and gets the file map-NUMBER-ATTEMPT-N.
- * The result has the ticket in its "attempt" field, so workers of version 0.2 send it too. */
+ * The result has the ticket in its "attempt" field. */
 #ifndef MAPREDUCE_TICKET_H
 #define MAPREDUCE_TICKET_H
 

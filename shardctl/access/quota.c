@@ -153,8 +153,7 @@ static int list(struct ctl *ctl)
         json_decref(all);
     }
     if (code == CTL_DONE && !ctl->json && roles.quotas.count > 0 && silent > 0) {
-        printf("usage may be outdated or missing for %u group%s (no report yet, no leader, or an "
-               "earlier version)\n",
+        printf("usage may be outdated or missing for %u group%s (no report yet, or no leader)\n",
                silent, silent == 1 ? "" : "s");
     }
     quota_uses_deinit(&uses);

@@ -374,7 +374,6 @@ static struct roles_change user_change(enum roles_change_kind kind, const char *
 
 int ctl_set_token(struct ctl *ctl, const char *user, struct bytes hash, uint64_t ttl_ns)
 {
-    /* A kind of its own, because older controllers would ignore the TTL. */
     struct roles_change change =
         user_change(ttl_ns != 0 ? ROLES_USER_TOKEN_TTL : ROLES_USER_TOKEN, user);
     change.token = hash;

@@ -370,7 +370,7 @@ static void write_point(struct follower *follower, const struct mark *mark)
                                       .time_ms = mark->time_ms,
                                       .ahead = ahead,
                                       .map = mark->map,
-                                      .exact = mark->exact};
+                                      .exact = true};
     journal_writer_put(&follower->writer, &item);
     if (mark->time_ms > follower->now.whole_ms) {
         follower->now.whole_ms = mark->time_ms;

@@ -146,8 +146,7 @@ static enum match match_of(struct pass_row *row, const struct skv_result *result
     row->untouched = pass->same_cluster && result->code == SKV_OK &&
                      result->version == row->saved.version;
     if (row->op == SKV_TTL) {
-        int64_t left_ms =
-            result->code == SKV_UNSUPPORTED ? SKV_FOR_GOOD : skv_result_ttl_ms(result);
+        int64_t left_ms = skv_result_ttl_ms(result);
         if (!is_ttl_equal(row, left_ms)) {
             return MATCH_OTHER_TTL;
         }
@@ -200,11 +199,9 @@ static void row_done(void *context, const struct skv_result *result)
 {
     struct pass_row *row = context;
     struct runner *runner = row->runner;
-    bool has_no_ttls = row->op == SKV_TTL && result->code == SKV_UNSUPPORTED; /* version 0.1 */
     bool continues = false;
     pthread_mutex_lock(&runner->mutex);
-    if (has_no_ttls ||
-        (result->outcome == SKV_DONE && (row->op == SKV_GET || row->op == SKV_TTL))) {
+    if (result->outcome == SKV_DONE && (row->op == SKV_GET || row->op == SKV_TTL)) {
         continues = count_match(runner, row, match_of(row, result));
     } else if (row->rewritten &&
                (result->outcome == SKV_DONE || result->code == SKV_VERSION_MISMATCH)) {

@@ -49,7 +49,7 @@ int policy_fetch(struct ctl *ctl, struct saved_policy *policy)
         /* A version is the time of the change, by the clock of the controllers' leader. */
         fetched.time_ms = fetched.version < now_ms ? fetched.version : now_ms;
         saved_policy_update(policy, &fetched);
-    } else if (error != ERR_UNSUPPORTED || fetched.version != 0) {
+    } else {
         code = ctl_fail_error(ctl, error, true, text);
     }
     saved_policy_deinit(&fetched);

@@ -6,7 +6,7 @@
 #include "shardctl/ctl.h"
 
 /* Updates the initialized *policy, and returns an exit code. If the user is no administrator, the
- * result is a denied policy. Controllers that have no users (version 0.1) leave it unrecorded. */
+ * result is a denied policy. */
 int policy_fetch(struct ctl *ctl, struct saved_policy *policy);
 /* Prints a warning if a backup of `policy` lacks the users. */
 void policy_warn_if_denied(const struct saved_policy *policy);

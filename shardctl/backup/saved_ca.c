@@ -19,8 +19,7 @@ static int call_ca(struct ctl *ctl, const char *action, json_t *arguments, struc
     return json_call(ctl->controller, call);
 }
 
-/* A cluster without nodes returns ERR_NOT_FOUND, and version 0.3.0 ERR_INVALID. */
-/* The cluster uses the operator's own CA, or has retired the CA in question. */
+/* The cluster has no nodes, uses the operator's own CA, or has retired the CA in question. */
 static bool has_other_ca(int error)
 {
     return error == ERR_UNSUPPORTED || error == ERR_NOT_FOUND;
@@ -37,8 +36,7 @@ int saved_ca_fetch(struct ctl *ctl, const struct place *place, struct manifest *
     manifest->ca = error == 0 ? json_dumps(call.reply, JSON_COMPACT) : NULL;
     json_decref(call.reply);
     /* A runner that has just lost its access must not complete a backup without the CA. */
-    bool may_omit = has_other_ca(error) || error == ERR_INVALID ||
-                    (error == ERR_DENIED && place->fence == NULL);
+    bool may_omit = has_other_ca(error) || (error == ERR_DENIED && place->fence == NULL);
     return error == 0 || may_omit ? CTL_DONE : ctl_fail_error(ctl, error, true, call.text);
 }
 

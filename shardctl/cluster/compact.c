@@ -48,9 +48,7 @@ static void call(struct ctl *ctl, struct target *target)
                        : rpc_call_wait(target->channel, METHOD_ADMIN_COMPACT, &request,
                                        ctl_deadline_ns(ctl), &reply, text, sizeof(text));
     error = error != 0 ? error : msg_compact_response_decode(buf_view(&reply), &target->response);
-    if (error == ERR_UNSUPPORTED) {
-        finish(target, CTL_NOT_DONE, "the server is older than 0.3.0; upgrade it");
-    } else if (error != 0) {
+    if (error != 0) {
         bool unknown = message.ticket != 0 || err_outcome(error) == OUTCOME_UNKNOWN;
         finish(target, unknown ? CTL_UNKNOWN : CTL_NOT_DONE,
                text[0] != '\0' ? client__plain_text(text) : err_text(error));

@@ -30,17 +30,12 @@ static int ask_plan(struct ctl *ctl, enum msg_change change, struct bytes change
     char text[RPC_ERROR_TEXT_BYTES_MAX];
     msg_plan_request_encode(&plan, &request);
     int error = ctl_call(ctl, METHOD_CONTROLLER_PLAN, &request, &reply, text, sizeof(text));
-    bool unknown_method = error == ERR_UNSUPPORTED && strstr(text, "no such method") != NULL;
     if (error == 0) {
         error = msg_query_response_decode(buf_view(&reply), &response);
         error = error == 0 && response.config == NULL ? ERR_PROTOCOL : error;
     }
     int code = CTL_DONE;
-    if (unknown_method) { /* they have just given a config, so they are controllers */
-        code = ctl_fail(ctl, CTL_NOT_DONE,
-                        "the controllers run an earlier version that does not support --dry-run; "
-                        "nothing was changed");
-    } else if (error != 0) {
+    if (error != 0) {
         code = ctl_fail_error(ctl, error, true, text);
     } else {
         *out = config_clone(response.config);
@@ -55,8 +50,6 @@ static int ask_plan(struct ctl *ctl, enum msg_change change, struct bytes change
 static int ask_both(struct ctl *ctl, enum msg_change change, struct bytes request,
                     struct config **present, struct config **next)
 {
-    /* First, since it finds the leader: while an upgrade is under way only that one's version
-     * counts. */
     int code = ctl_query(ctl, UINT64_MAX, present);
     if (code == CTL_DONE) {
         code = ask_plan(ctl, change, request, next);

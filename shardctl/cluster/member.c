@@ -215,11 +215,6 @@ static int call_group(struct ctl *ctl, uint64_t group_id, const char *method, st
         } else if (error == ERR_BUSY) { /* only for the explanation */
             (void)look_at_wish(ctl, group_id, wish, asked, text, sizeof(text));
         }
-        if (error == ERR_PROTOCOL && wish->moved != NULL) {
-            (void)snprintf(text, sizeof(text),
-                           "the group's leader runs release 0.1.0, which does not support this "
-                           "command; upgrade it first");
-        }
         code = tell_outcome(ctl, error, text, already ? wish->already : NULL);
     }
     buf_deinit(&addresses);

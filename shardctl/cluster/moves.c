@@ -361,12 +361,6 @@ int moves_ask_change(struct ctl *ctl, struct msg_change_jobs_request *request,
     error = error != 0 ? error : msg_change_response_decode(buf_view(&reply), &response);
     buf_deinit(&reply);
     buf_deinit(&bytes);
-    if (error == ERR_UNSUPPORTED && strstr(text, "no such method") != NULL) {
-        return ctl_fail(ctl, CTL_NOT_DONE,
-                        "no controller at %s supports managing migrations; check --controllers, or "
-                        "upgrade the controllers",
-                        ctl->controllers);
-    }
     if (error != 0) {
         return ctl_fail_error(ctl, error, false, text);
     }

@@ -93,7 +93,7 @@ static int read_back(struct ctl *ctl, uint32_t count_max, uint64_t wanted, struc
     return code;
 }
 
-/* How long commands waited, as far as the controllers know: earlier versions do not say it. */
+/* How long commands waited, as far as the controllers know. */
 static int add_waits(struct ctl *ctl, struct past_jobs *past)
 {
     struct msg_query_response response;

@@ -16,8 +16,4 @@ int shard_floor_raise(const struct floor_target *target, uint32_t shard, uint64_
 /* Whether the error means that the servers cannot do it, or that the user may not. */
 bool shard_floor_is_refusal(int error);
 
-/* Raises the shards that config `number` restarts empty, because their data was lost. A group does
- * that itself only once its upgrade is finalized. Prints a warning if it fails. */
-void shard_floor_raise_lost(struct ctl *ctl, uint64_t number);
-
 #endif

@@ -1,7 +1,6 @@
 /* join, leave, move, query: what the controllers decide. Thread: main. */
 #include "shardctl/cluster/dry_run.h"
 #include "shardctl/cluster/join_check.h"
-#include "shardctl/cluster/shard_floor.h"
 #include "shardctl/ctl.h"
 #include "shardctl/settle.h"
 #include "shardctl/view.h"
@@ -51,7 +50,6 @@ static int change(struct ctl *ctl, enum msg_change kind, struct buf *request,
     if (error != 0) {
         return ctl_fail_error(ctl, error, false, text);
     }
-    shard_floor_raise_lost(ctl, response.config_number);
     if (flags->wait) {
         int code = settle_wait(ctl, flags->wait_timeout_ns, true);
         if (code != CTL_DONE) {

@@ -111,7 +111,6 @@ static int print_row(struct exporter *exporter, uint32_t shard, const struct sha
                         row->ttl_ms) != 0) {
         return fail_write(exporter);
     }
-    exporter->shards[shard].version_sum += row_sum(row->key, row->version, BYTES_EMPTY);
     if (++exporter->rows % ROWS_A_LOOK == 0) {
         progress_show(&exporter->progress, exporter->rows, shard, export_part_count(exporter),
                       clock_now_ns(exporter->ctl->clock));
@@ -186,41 +185,6 @@ static int scan_rest(struct exporter *exporter, uint32_t shard, struct bytes pre
     return code;
 }
 
-int export_check_unchanged(struct exporter *exporter)
-{
-    struct ctl *ctl = exporter->ctl;
-    const struct skv_scan_options options = {.size = sizeof(options),
-                                             .prefix = exporter->prefix.data,
-                                             .prefix_size = exporter->prefix.size,
-                                             .keys_only = true};
-    struct skv_scan *scan = NULL;
-    char why[SKV_ERROR_TEXT_BYTES];
-    uint64_t difference = 0;
-    for (uint32_t i = 0; i < export_part_count(exporter); i++) {
-        difference += exporter->shards[i].version_sum;
-    }
-    uint64_t timeout_ms = ctl->timeout_ns / NS_PER_MS;
-    int code = skv_scan_open(exporter->client, &options, &scan, why, sizeof(why));
-    while (code == SKV_OK) {
-        const struct skv_row *row =
-            skv_scan_next(scan, timeout_ms > UINT32_MAX ? UINT32_MAX : (uint32_t)timeout_ms);
-        code = row->code;
-        if (code == SKV_OK && export_includes(exporter, bytes_of(row->key, row->key_size))) {
-            difference -= row_sum(bytes_of(row->key, row->key_size), row->version, BYTES_EMPTY);
-        }
-    }
-    skv_scan_close(scan);
-    if (code == SKV_NOT_FOUND && difference == 0) {
-        return CTL_DONE;
-    }
-    progress_end(&exporter->progress);
-    return ctl_fail(ctl, CTL_NOT_DONE,
-                    "the servers cannot take a snapshot, and %s. Discard the output. Run 'shardctl "
-                    "upgrade finish', or stop the writers, and export again",
-                    code == SKV_NOT_FOUND ? "keys changed during the export"
-                                          : "the keys could not be read a second time");
-}
-
 /* ---- from a moment ---- */
 
 struct bytes export_prefix_to_read(const struct exporter *exporter)
@@ -277,11 +241,7 @@ static void conclude(struct pass *pass, enum verdict verdict, const char *why)
 
 static const char *why_of(const struct moment *moment, int error)
 {
-    return error == ERR_UNSUPPORTED && !moment->pinned
-               ? "servers of an older version, or whose upgrade is not finalized, cannot verify "
-                 "the rows"
-           : moment->why[0] != '\0' ? moment->why
-                                    : err_text(error);
+    return moment->why[0] != '\0' ? moment->why : err_text(error);
 }
 
 /* Behind the moment's last row. */

@@ -35,7 +35,6 @@ enum { EXPORT_SNAPSHOT_LOST = -1 };
 /* What the output has of one shard. */
 struct shard_output {
     struct backup_sums sums; /* without TTLs, which differ from view to view */
-    uint64_t version_sum;    /* of the keys and their versions */
     uint64_t old_version;    /* a row up to this version existed before the first was printed */
     bool expires;            /* a row has a TTL, so it can vanish without a new shard version */
     /* With a cluster snapshot: */
@@ -87,9 +86,5 @@ struct bytes export_prefix_to_read(const struct exporter *exporter);
 /* Prints what the output lacks of each shard. Returns an exit code, and has reported a failure; or
  * returns EXPORT_SNAPSHOT_LOST, and has emptied a file. It may then be called with a new snapshot. */
 int export_shards(struct exporter *exporter);
-/* After export_shards without a snapshot: scans the keys again, which waits for transactions in
- * progress. If they all have the printed versions, the output is a state that the cluster had.
- * Returns an exit code. */
-int export_check_unchanged(struct exporter *exporter);
 
 #endif

@@ -40,16 +40,12 @@ static void compare_with_first_snapshot(struct exporter *exporter)
 
 static int export_from_new_snapshot(struct exporter *exporter)
 {
-    /* Until a row is printed, a lost snapshot leaves no trace, also if no further one can be taken. */
+    /* Until a row is printed, a lost snapshot leaves no trace. */
     for (uint32_t i = 0; i < export_part_count(exporter) && exporter->rows == 0; i++) {
         exporter->shards[i] = (struct shard_output){0};
     }
     int error = pin_take(&exporter->pin, exporter->client, exporter->config,
                          export_prefix_to_read(exporter), exporter->ctl->timeout_ns);
-    if (error == ERR_UNSUPPORTED && exporter->rows == 0) { /* data of 0.1.0, or servers of 0.2.0 */
-        int code = export_shards(exporter);
-        return code == CTL_DONE ? export_check_unchanged(exporter) : code;
-    }
     if (error != 0) {
         return handle_take_error(exporter, error);
     }

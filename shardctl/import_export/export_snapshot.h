@@ -9,8 +9,7 @@
 
 #include "shardctl/import_export/export_shard.h"
 
-/* Returns an exit code; a failure has been reported. If the cluster version has no snapshots, it
- * reads each shard separately, and fails unless no key has changed meanwhile. */
+/* Returns an exit code; a failure has been reported. */
 int export_snapshot(struct exporter *exporter);
 
 #endif

@@ -13,7 +13,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-static_assert((int)JOB_OWNED_ID_BYTES < (int)JOB_ID_BYTES, "workers of 0.2 ignore longer IDs");
+static_assert((int)JOB_OWNED_ID_BYTES < (int)JOB_ID_BYTES, "workers ignore longer IDs");
 
 /* Ignores what cannot be a user name. */
 static void add_name(json_t *names, const char *name, size_t size)

@@ -301,8 +301,8 @@ static mode_t work_directory_mode(void)
     return S_IRWXU | ((mask & S_IWGRP) == 0 ? S_IRWXG : 0) | ((mask & S_IWOTH) == 0 ? S_IRWXO : 0);
 }
 
-/* Puts the program where workers find it. For a job with an owner, only workers of version 0.2 use
- * the copy in the work folder. */
+/* Puts the program where workers find it. That of a job with an owner is always stored in the
+ * cluster, where only the owner can change it. */
 static int give_program(struct ctl *ctl, struct skv_client *client, const char *path,
                         const char *id, const json_t *job)
 {
@@ -315,7 +315,7 @@ static int give_program(struct ctl *ctl, struct skv_client *client, const char *
     if (mkdir(work, work_directory_mode()) != 0) {
         return ctl_fail(ctl, CTL_NOT_DONE, "cannot create %s: %s", work, strerror(errno));
     }
-    return copy_program(ctl, path, work);
+    return uploads ? CTL_DONE : copy_program(ctl, path, work);
 }
 
 static int take_snapshot(struct ctl *ctl, struct skv_client *client, const char *id,

@@ -284,27 +284,6 @@ static void print_counter(const struct ctl *ctl, int64_t value)
     }
 }
 
-/* Returns the TTL. Servers of version 0.2 need a second read for it, and 0.1 has no TTLs. */
-static int64_t get_with_ttl(const struct ctl *ctl, struct skv_client *client, struct bytes key,
-                            uint64_t deadline_ns, struct skv_result *result)
-{
-    int64_t ttl_ms = SKV_NO_KEY;
-    int code = skv_get_ex(client, key.data, key.size, left_ms(ctl, deadline_ns), result, &ttl_ms);
-    if (code != SKV_UNSUPPORTED ||
-        skv_get(client, key.data, key.size, left_ms(ctl, deadline_ns), result) != SKV_OK) {
-        return ttl_ms;
-    }
-    struct skv_result second;
-    code = skv_ttl(client, key.data, key.size, left_ms(ctl, deadline_ns), &second);
-    ttl_ms = skv_result_ttl_ms(&second);
-    skv_result_free(&second);
-    if (code != SKV_OK && code != SKV_UNSUPPORTED) {
-        skv_result_free(result);
-        *result = second;
-    }
-    return ttl_ms;
-}
-
 static void run_request(struct skv_client *client, const struct kv_request *request,
                         uint32_t timeout_ms, struct skv_result *result)
 {
@@ -342,7 +321,7 @@ int ctl_kv_execute(struct ctl *ctl, enum encoding encoding, const struct kv_requ
         (void)skv_get_stale(client, key.data, key.size, request->number, left_ms(ctl, deadline_ns),
                             &result);
     } else if (kind == OP_GET && ctl->json) {
-        ttl_ms = get_with_ttl(ctl, client, key, deadline_ns, &result);
+        (void)skv_get_ex(client, key.data, key.size, left_ms(ctl, deadline_ns), &result, &ttl_ms);
     } else {
         run_request(client, request, left_ms(ctl, deadline_ns), &result);
     }

@@ -78,11 +78,6 @@ static int tell_failure(const struct list *list, struct skv_client *client,
     char why[SKV_ERROR_TEXT_BYTES];
     struct ctl *ctl = list->ctl;
     int code = ctl_exit_of_result(row->outcome, row->code);
-    if (row->code == SKV_UNSUPPORTED) {
-        return ctl_fail(ctl, code,
-                        "a server is too old for reverse or consistent scans; upgrade "
-                        "the cluster");
-    }
     if (row->code == SKV_UNAVAILABLE && ctl_tell_no_owner(ctl, NULL)) {
         return code;
     }

@@ -25,11 +25,6 @@ int report_call(struct ctl *ctl, const char *method, json_t *body, json_t **repl
     }
     int error = json_call(ctl->controller, &call);
     *reply = call.reply;
-    if (error == ERR_UNSUPPORTED && strstr(call.text, "no such method") != NULL) {
-        return ctl_fail(ctl, CTL_NOT_DONE,
-                        "%s is not a node or a controller of version 0.3.0; check --controllers",
-                        ctl->controllers);
-    }
     bool only_reads = strcmp(method, METHOD_CONTROLLER_CHANGE_NODES) != 0;
     return error == 0 ? CTL_DONE : ctl_fail_error(ctl, error, only_reads, call.text);
 }

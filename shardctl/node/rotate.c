@@ -111,9 +111,7 @@ static int fetch_certificates(struct ctl *ctl, json_t **out)
     if (code != CTL_DONE || json_is_object(*out)) {
         return code;
     }
-    return ctl_fail(ctl, CTL_NOT_DONE, "%s",
-                    *out == NULL ? "this command needs controllers of version 0.4.0"
-                                 : "this cluster uses no built-in CA; use your own CA's tools");
+    return ctl_fail(ctl, CTL_NOT_DONE, "this cluster uses no built-in CA; use your own CA's tools");
 }
 
 int rotate_print_status(struct ctl *ctl)

@@ -41,9 +41,7 @@ static bool finds_key(const struct ordered_run *run)
 
 static int confirm_first(const struct ordered_run *run)
 {
-    fprintf(stderr, "warning: clients and tools older than 0.4.0 cannot use the keys of an ordered "
-                    "prefix. Their scans, watches and backups fail if they overlap it. An ordered "
-                    "prefix cannot be removed.\n");
+    fprintf(stderr, "warning: an ordered prefix cannot be removed\n");
     if (!run->asks) {
         return CTL_DONE;
     }

@@ -28,10 +28,6 @@ int ordered__send(struct ordered_run *run, struct msg_change_ranges_request *req
     buf_deinit(&bytes);
     buf_deinit(&reply);
     run->config_number = response.config_number;
-    if (error == ERR_UNSUPPORTED && strstr(run->waits_for, "no such method") != NULL) {
-        return ctl_fail(ctl, CTL_NOT_DONE,
-                        "ordered prefixes need cluster version 0.4.0; upgrade all servers");
-    }
     /* Groups report their version a moment after an upgrade or a restore. */
     if (error == ERR_UNSUPPORTED && request->action == RANGE_ACTION_FENCE) {
         run->version_deadline_ns =

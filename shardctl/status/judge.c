@@ -124,11 +124,6 @@ static void judge_membership(struct judgement *judgement, const struct view_repl
             (unsigned long long)judgement->leader->id,
             status->attention[0] != '\0' ? "; it reports: " : "", status->attention, group,
             (unsigned long long)replica->id, replica->address);
-    } else if (status->applied == 0 && !member->learner && !member->active &&
-               judgement->leader->status->keeps_level && judgement->leader->status->level == 0) {
-        /* The first release has no entry that takes a member back on another disk. */
-        add_replace(judgement, replica, PASSING_PROBLEM,
-                    "has no data, and can rejoin only after 'shardctl upgrade finish'");
     } else if (status->attention[0] != '\0') {
         add(judgement, replica, PASSING_PROBLEM, "needs attention: %s", status->attention);
     } else if (status->applied == 0 && judgement->goal > 0) {

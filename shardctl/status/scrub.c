@@ -152,12 +152,6 @@ static int begin(struct ctl *ctl, struct round *round, bool accept_loss)
     if (code == CTL_DONE && error == ERR_NOT_FOUND) {
         round->is_empty = true;
         round->over = true;
-    } else if (code == CTL_DONE && error == ERR_UNSUPPORTED &&
-               strstr(text, "no such method") != NULL) {
-        code = ctl_fail(ctl, CTL_NOT_DONE,
-                        "the servers of group %llu run an older version that does not support "
-                        "scrubbing; upgrade them",
-                        (unsigned long long)round->group_id);
     } else if (code == CTL_DONE && error != 0) {
         code = ctl_fail_error(ctl, error, false, text);
     }

@@ -226,13 +226,6 @@ static void print_moving(const struct config *config, uint64_t group_id,
     }
 }
 
-/* Older servers compare nothing, and say nothing of it. */
-static bool knows_scrub(const struct msg_status_response *status)
-{
-    return status->foundation != 0 || status->scrub.finished_unix_ms != 0 ||
-           status->scrub.shards_total != 0;
-}
-
 static void print_range_count(const struct config *config, uint64_t group_id)
 {
     uint32_t count = 0;
@@ -290,7 +283,7 @@ static void print_tables(const struct ctl *ctl, const struct view *view, const j
         printf("%s\n", group->departed ? ", has left" : "");
         print_replicas(view, group->id, false);
         print_moving(config, group->id, leader);
-        if (leader != NULL && knows_scrub(leader->status)) {
+        if (leader != NULL) {
             char text[SCRUB_TEXT_BYTES_MAX];
             printf("  %s\n", scrub_text(&leader->status->scrub, text));
         }

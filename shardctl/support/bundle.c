@@ -197,9 +197,8 @@ static void take_result(struct bundle *bundle, const struct fetch *fetch)
     }
     if (fetch->error != 0) {
         note_missing(bundle, dir, fetch->file[0] != '\0' ? fetch->file : "node",
-                     fetch->error != ERR_UNSUPPORTED ? fetch->text
-                     : is_replica                    ? "the replica is older than 0.4.0"
-                                                     : "it is older than 0.4.0, or not a node");
+                     fetch->error == ERR_UNSUPPORTED && !is_replica ? "it is not a node"
+                                                                    : fetch->text);
     } else if (fetch->file[0] == '\0') {
         take_description(bundle, fetch);
     } else {

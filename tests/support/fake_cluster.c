@@ -154,7 +154,7 @@ static int by_key(const void *a, const void *b)
                          ((const struct msg_scan_row *)b)->key);
 }
 
-/* As release 0.1.0 does it: without an end, a prefix or a way back. */
+/* Reads only forward, and one shard at a time. */
 static void handle_scan(void *context, struct rpc_call *call, struct bytes request,
                         struct blob *owner)
 {
@@ -169,6 +169,7 @@ static void handle_scan(void *context, struct rpc_call *call, struct bytes reque
     response.rows = mem_calloc(FAKE_ROWS_MAX, sizeof(struct msg_scan_row));
     pthread_mutex_lock(&cluster->mutex);
     bool now = take_call(server, call, scan.header.cluster_id, &error);
+    response.ranged = !cluster->ignores_bounds;
     if (scan.moment != 0 && cluster->forgets > 0) {
         cluster->forgets--;
         error = ERR_NOT_FOUND;
@@ -177,8 +178,10 @@ static void handle_scan(void *context, struct rpc_call *call, struct bytes reque
     for (uint32_t i = 0; i < cluster->row_count && error == 0; i++) {
         const struct fake_row *row = &cluster->rows[i];
         struct bytes key = buf_view(&row->key);
+        bool is_within = bytes_has_prefix(key, scan.prefix) &&
+                         (scan.before_key.size == 0 || bytes_compare(key, scan.before_key) < 0);
         if (row->version != 0 && shard_of_key(key, FAKE_SHARDS) == scan.shard &&
-            bytes_compare(key, scan.after_key) > 0) {
+            (is_within || cluster->ignores_bounds) && bytes_compare(key, scan.after_key) > 0) {
             response.rows[response.row_count++] = (struct msg_scan_row){
                 .key = key, .version = row->version, .value = buf_view(&row->value)};
         }

@@ -77,7 +77,8 @@ struct fake_cluster {
     uint32_t other_requests;  /* changes that were not */
     uint32_t forgets;         /* so many times a moment that is read is not held any more */
     uint32_t hides;           /* so many pieces of a moment lack a row, as a disk may lose one */
-    bool takes_snapshots;     /* false: Kv.Snapshot is refused, as by version 0.2 */
+    bool takes_snapshots;     /* false: Kv.Snapshot is refused, as before an upgrade is finalized */
+    bool ignores_bounds;      /* of scans, as version 0.1 does */
     /* If set, it answers the operations of batches instead of the rows. The mutex is held. */
     void (*execute)(const struct op *op, struct op_result *result);
 };

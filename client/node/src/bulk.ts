@@ -55,7 +55,7 @@ export async function putMany(connection: Connection, pairs: Iterable<readonly [
   return rows.map((row) => versions.get(row.id) as bigint);
 }
 
-/** Tries the unary call first, which is cheaper and which servers of 0.3 have too. */
+/** Tries the unary call first, which is cheaper. */
 export async function snapshot(connection: Connection, keys: Buffer[], options: CallOptions): Promise<(Entry | undefined)[]> {
   let pages: Entry__Output[][] = [];
   try {
@@ -63,11 +63,7 @@ export async function snapshot(connection: Connection, keys: Buffer[], options: 
   } catch (tooLarge) {
     if (!(tooLarge instanceof NotExecutedError) || tooLarge.code !== 'TOO_LARGE') throw tooLarge;
     const retry = new Retry(connection, options);
-    try {
-      for await (const page of stream(retry, { method: service.SnapshotStream, request: () => ({ keys }), pinned: true })) pages.push(page.entries);
-    } catch (error) {
-      throw retry.failure.status === 'UNIMPLEMENTED' ? tooLarge : error;
-    }
+    for await (const page of stream(retry, { method: service.SnapshotStream, request: () => ({ keys }), pinned: true })) pages.push(page.entries);
   }
   return pages.flat().map((row) => (row.version === '0' ? undefined : entry(row.key, row)));
 }

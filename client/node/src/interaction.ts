@@ -48,7 +48,7 @@ export class Interaction {
       if (retry.aborted()) return this.fail({ ...retry.failure, notExecuted: false });
       return this.fail(this.hangs
         ? { status: 'UNAVAILABLE', message: `${address} stopped responding`, notExecuted: false }
-        : failureOf(error as grpc.ServiceError, address, '0.4.0'));
+        : failureOf(error as grpc.ServiceError, address));
     }
     if (!expected.includes(response.state)) {
       return this.fail({ status: 'INTERNAL', message: `${address} sent the unexpected state ${response.state}`, notExecuted: false });

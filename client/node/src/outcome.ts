@@ -28,13 +28,12 @@ export function isTransient({ status, code }: Pick<Failure, 'status' | 'code'>):
   return TRANSIENT.includes(status) || (status === 'RESOURCE_EXHAUSTED' && code === 'BUSY');
 }
 
-/** `release` is the first one that has the method. */
-export function failureOf(error: grpc.ServiceError, address: string, release = '0.3.0'): Failure {
+export function failureOf(error: grpc.ServiceError, address: string): Failure {
   const trailer = (name: string) => error.metadata.get(`shardkv-${name}`)[0]?.toString();
   const status = statusName(error.code);
   const outcome = trailer('outcome');
   if (status === 'UNIMPLEMENTED' && outcome === undefined) {
-    return { status, message: `${address} does not serve the KeyValue API of shardkv ${release} or later`, notExecuted: true };
+    return { status, message: `${address} does not serve the KeyValue API of shardkv 0.4.0 or later`, notExecuted: true };
   }
   return {
     status,

@@ -152,8 +152,7 @@ class AsyncClient:
 
     async def exists(self, key: Text, *, timeout: Duration | None = None) -> bool:
         """Returns whether the key exists, without transferring its value. See Client.exists."""
-        found = await self._run(_requests.exists(key), timeout)
-        return found if found is not None else await self._run(_requests.get(key), timeout) is not None
+        return await self._run(_requests.exists(key), timeout)
 
     async def put_many(
         self, items: Items, *, ttl: Duration | None = None, keep_ttl: bool = False, timeout: Duration | None = None

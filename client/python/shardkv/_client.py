@@ -179,8 +179,7 @@ class Client:
 
     def exists(self, key: Text, *, timeout: Duration | None = None) -> bool:
         """Returns whether the key exists, without transferring its value."""
-        found = self._run(_requests.exists(key), timeout)
-        return found if found is not None else self._run(_requests.get(key), timeout) is not None
+        return self._run(_requests.exists(key), timeout)
 
     def put_many(
         self, items: Items, *, ttl: Duration | None = None, keep_ttl: bool = False, timeout: Duration | None = None

@@ -78,9 +78,8 @@ def get(key: Text, with_ttl: bool = False, max_staleness: Duration | None = None
     return op, key_bytes, b"", staleness_ms, lambda answer: to_row(key_bytes, answer, with_ttl)
 
 
-def exists(key: Text) -> Request[bool | None]:
-    """The result is None if the servers are of version 0.1. The caller must then use get."""
-    return TTL, to_key(key), b"", 0, lambda answer: None if answer.code == Code.UNSUPPORTED else to_row(b"", answer) is not None
+def exists(key: Text) -> Request[bool]:
+    return TTL, to_key(key), b"", 0, lambda answer: to_row(b"", answer) is not None
 
 
 def put(key: Text, value: Text, ttl: Duration | None, keep_ttl: bool) -> Request[int]:

@@ -115,8 +115,6 @@ static uint64_t retry_or_fail(struct snapshot_task *self)
     return task_fail(&self->task, self->last_code,
                      self->last_code == SKV_TOO_LARGE
                          ? "the values exceed 16 MiB; read fewer keys, or use SnapshotStream"
-                     : self->last_code == SKV_UNSUPPORTED
-                         ? "a large snapshot needs version 0.4 on all servers; finish the upgrade"
                          : NULL);
 }
 

@@ -67,10 +67,4 @@ struct api_decimal {
 int api_step_make(const struct api_request *operation, struct api_decimal *delta,
                   struct txn_step *out, const char **why) MUST_USE;
 
-/* ---- legacy_get.c ---- */
-
-/* Produces the result of SKV_GET_EX from a group that runs release 0.2.0 or earlier. Call it from a
- * completion callback. The call and `key` must stay valid until `done` runs. */
-void api_legacy_get(struct api_call *call, struct bytes key, skv_done_fn done, void *context);
-
 #endif

@@ -90,16 +90,6 @@ static void completed(void *context, const struct skv_result *result)
     api_call_unref(operation->call);
 }
 
-static void get_completed(void *context, const struct skv_result *result)
-{
-    struct api_operation *operation = context;
-    if (result->code == SKV_UNSUPPORTED) {
-        api_legacy_get(operation->call, operation->request.key, completed, operation);
-    } else {
-        completed(operation, result);
-    }
-}
-
 void api_operation_start(struct api_operation *operation)
 {
     const struct api_request *request = &operation->request;
@@ -134,6 +124,5 @@ void api_operation_start(struct api_operation *operation)
         command.expected = request->max_staleness_ms;
     }
     api_call_ref(operation->call);
-    api_call_start(operation->call, command, request->request_id,
-                   command.op == SKV_GET_EX ? get_completed : completed, operation);
+    api_call_start(operation->call, command, request->request_id, completed, operation);
 }

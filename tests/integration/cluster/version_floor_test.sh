@@ -40,9 +40,8 @@ format_1() {
     python3 - "$1" <<'PY'
 import base64, sys
 token = base64.b64decode(sys.argv[1])
-assert token[0] == 1, "version 0.2 cannot read this token"
-# The last varint is the group, marked with the cluster. Keep its first 7 bits: the group ID.
-rest = token[5:-10] + bytes([token[-10] & 0x7F])
+assert token[0] == 2
+rest = token[5:-8]  # without the instance ID
 crc = 3 ^ 0xFFFFFFFF  # the checksum of a tag watch starts at 3
 for byte in b"t" + rest:
     crc ^= byte

@@ -21,7 +21,7 @@ class Commands(ControlCase):
     def test_add_split_merge(self):
         self.ctl("ordered", "pause")
         self.assertEqual(self.answer_on_terminal(b"\n"), 1)
-        self.assertIn("older than 0.4.0", self.ctl("ordered", "add", "o/").stderr)
+        self.assertIn("cannot be removed", self.ctl("ordered", "add", "o/").stderr)
         self.assertFalse(ordered.add(self.cluster, "o/")["changed"])
         self.write(b"1")
         for command, code, text in (("add hash", 1, "not empty"), ("add o", 1, "overlaps"), ("add o/d", 1, "already ordered"),

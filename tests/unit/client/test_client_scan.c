@@ -1,5 +1,5 @@
-/* skv_scan_... through the public header, against a group inside the process whose servers are of release
- * 0.1.0. What the merge does is in test_scan_merge.c. */
+/* skv_scan_... through the public header, against a group inside the process.
+ * What the merge does is in test_scan_merge.c. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -89,7 +89,7 @@ static void expect_end(struct skv_scan *scan)
     }
 }
 
-static void test_scan_of_old_servers_gives_the_range_and_no_more(void **state)
+static void test_scan_gives_the_range_and_no_more(void **state)
 {
     struct skv_scan *scan = open_scan(*state, (struct skv_scan_options){.prefix = "b",
                                                                         .prefix_size = 1,
@@ -110,9 +110,13 @@ static void test_scan_of_old_servers_gives_the_range_and_no_more(void **state)
     skv_scan_close(scan);
 }
 
-static void test_scan_backward_over_old_servers_is_refused(void **state)
+static void test_scan_of_a_server_that_ignores_bounds_is_refused(void **state)
 {
-    struct skv_scan *scan = open_scan(*state, (struct skv_scan_options){.backward = 1});
+    struct setup *setup = *state;
+    pthread_mutex_lock(&setup->cluster->mutex);
+    setup->cluster->ignores_bounds = true;
+    pthread_mutex_unlock(&setup->cluster->mutex);
+    struct skv_scan *scan = open_scan(setup, (struct skv_scan_options){.end = "b", .end_size = 1});
     uint64_t start_ns = now_ns();
     const struct skv_row *row = skv_scan_next(scan, TIMEOUT_MS);
     assert_int_equal(row->outcome, SKV_NOT_DONE);
@@ -223,8 +227,8 @@ int main(void)
 {
 #define SCAN_TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
     const struct CMUnitTest tests[] = {
-        SCAN_TEST(test_scan_of_old_servers_gives_the_range_and_no_more),
-        SCAN_TEST(test_scan_backward_over_old_servers_is_refused),
+        SCAN_TEST(test_scan_gives_the_range_and_no_more),
+        SCAN_TEST(test_scan_of_a_server_that_ignores_bounds_is_refused),
         SCAN_TEST(test_scan_goes_on_where_its_cursor_says),
         SCAN_TEST(test_scan_waits_no_longer_than_it_may_and_goes_on),
         SCAN_TEST(test_scan_finds_a_group_at_its_new_addresses),

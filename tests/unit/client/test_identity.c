@@ -69,17 +69,19 @@ static void test_router_follows_other_controllers_only_to_its_own_groups_or_addr
     fixture_end(&fixture);
 }
 
+enum { GROUP_ID = (1 << 20) - 1 }; /* the largest that a mark can have */
+
 struct token_side {
     struct router_identity cluster;
     uint32_t shard_count;
 };
 
 /* Where a watch resumes that stood after change 30. */
-static uint64_t resumed_in_group(struct token_side from, struct token_side to, uint64_t group_id,
+static uint64_t resumed_in_group(struct token_side from, struct token_side to, uint64_t home,
                                  uint8_t format)
 {
     struct skv_watch watch = {.what = WATCH_TAG, .hash_count = from.shard_count};
-    *watch__part_of(&watch, 0) = (struct watch_part){.given = 30, .home = group_id};
+    *watch__part_of(&watch, 0) = (struct watch_part){.given = 30, .home = home};
     struct buf token = {0};
     watch__token_encode(&watch, from.cluster, &token);
     assert_int_equal(token.data[0], format);
@@ -97,16 +99,20 @@ static uint64_t resumed_in_group(struct token_side from, struct token_side to, u
     assert_int_equal(error, 0);
     struct watch_part part = *watch.parts.items[0];
     watch__free_parts(&watch);
-    assert_true(part.after == WATCH_POSITION_LOST || part.home == group_id);
+    assert_true(part.after == WATCH_POSITION_LOST || part.home == GROUP_ID);
     return part.after;
 }
 
-/* Format 1, which version 0.2 reads, unless the group ID is too large. Both resume alike. */
+/* Releases 0.3.0 and 0.4.0 wrote format 1 with a mark instead of format 2. Both resume alike. */
 static uint64_t resumed_at(struct token_side from, struct token_side to)
 {
-    uint64_t after = resumed_in_group(from, to, (1u << 20) - 1, 1);
-    assert_int_equal(resumed_in_group(from, to, 1u << 20, from.cluster.instance_id != 0 ? 2 : 1),
-                     after);
+    uint64_t instance_id = from.cluster.instance_id;
+    uint64_t after = resumed_in_group(from, to, GROUP_ID, instance_id != 0 ? 2 : 1);
+    if (instance_id != 0) {
+        uint64_t marked = UINT64_C(0xfe1d) << 48 | instance_id << 20 | GROUP_ID;
+        from.cluster.instance_id = 0;
+        assert_int_equal(resumed_in_group(from, to, marked, 1), after);
+    }
     return after;
 }
 

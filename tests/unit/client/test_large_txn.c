@@ -88,9 +88,9 @@ enum shape {
     LARGE_ONCE, /* with a request ID */
     SMALL,      /* in two shards */
     SMALL_ONCE,
-    GROUP,  /* SMALL as one command of the gateway */
-    PROBED, /* the same of the library */
-    FENCE,  /* of SMALL_ONCE */
+    GROUP,    /* SMALL as one command of the gateway */
+    AS_PARTS, /* the same of the library */
+    FENCE,    /* of SMALL_ONCE */
 };
 
 /* A command is a letter: Prepare, Decide, Finish, Cancel, forGet, Resolve, Begin, or T for a whole
@@ -147,13 +147,11 @@ static const struct script scripts[] = {
     /* Only a command that was not executed may fall back to two-phase commit. */
     {GROUP, {{'T', 1, ERR_SESSION_EXPIRED, 0}}, "T", SKV_UNKNOWN, SKV_SESSION_EXPIRED, 0},
     {GROUP, {{'T', 1, ERR_INVALID, 0}}, "TGPD|FG", SKV_DONE, SKV_OK, ANY_VERSION},
-    {GROUP, {{'T', 1, ERR_UNSUPPORTED, 0}}, "TGPD|FG", SKV_DONE, SKV_OK, ANY_VERSION},
-    {PROBED, {{'T', 1, 0, 5}}, "GT", SKV_DONE, SKV_OK, 5},
-    {PROBED, {{'G', 1, ERR_UNSUPPORTED, 0}, {'D', 1, 0, 5}}, "GGPD|FG", SKV_DONE, SKV_OK, 5},
-    {PROBED, {{'G', 1, ERR_SESSION_EXPIRED, 0}}, "G", SKV_NOT_DONE, SKV_SESSION_EXPIRED, 0},
-    {PROBED, {{'T', 1, ERR_DENIED, 0}}, "GT", SKV_NOT_DONE, SKV_DENIED, 0},
-    {PROBED, {{'T', 1, ERR_TOO_LARGE, 1}}, "GTGPD|FG", SKV_DONE, SKV_OK, 0},
-    {PROBED, {{'T', 1, ERR_NO_SPACE, RESULT_QUOTA_FULL}}, "GTGPD|FG", SKV_DONE, SKV_OK, 0},
+    {GROUP, {{'T', 1, ERR_UNSUPPORTED, 0}}, "T", SKV_NOT_DONE, SKV_UNSUPPORTED, 0},
+    {AS_PARTS, {{'T', 1, 0, 5}}, "T", SKV_DONE, SKV_OK, 5},
+    {AS_PARTS, {{'T', 1, ERR_DENIED, 0}}, "T", SKV_NOT_DONE, SKV_DENIED, 0},
+    {AS_PARTS, {{'T', 1, ERR_TOO_LARGE, 1}}, "TGPD|FG", SKV_DONE, SKV_OK, 0},
+    {AS_PARTS, {{'T', 1, ERR_NO_SPACE, RESULT_QUOTA_FULL}}, "TGPD|FG", SKV_DONE, SKV_OK, 0},
     {FENCE, {{'R', 1, ERR_VERSION_MISMATCH, 0}}, "R", SKV_NOT_DONE, SKV_VERSION_MISMATCH, 0},
 };
 /* clang-format on */
@@ -241,7 +239,7 @@ static int start(struct skv_client *client, enum shape shape, const struct skv_c
     case LARGE_ONCE:
     case SMALL_ONCE:
         return client_start_once(client, command, id, CLIENT_TWO_PHASE, keep_result, NULL);
-    case PROBED:
+    case AS_PARTS:
         return skv_start(client, command, keep_result, NULL);
     case GROUP:
         return client_start_deferred(client, command, 1, 0, keep_result, (void *[]){NULL},
@@ -313,48 +311,29 @@ static void test_fence_names_the_record_that_decide_reads(void **state)
     assert_memory_equal(run.last_tag.bytes, tag.bytes, REQUEST_TAG_BYTES);
 }
 
-/* ---- a snapshot of servers before 0.3, which a transaction confirms ---- */
+/* ---- a snapshot that the servers refuse ---- */
 
-static uint64_t key_version;
-static int confirm_error;
-
-/* The keys change once, between the first read and its confirmation. */
-static void change_keys_once(const struct op *op, struct op_result *result)
+static void give_value(const struct op *op, struct op_result *result)
 {
-    static struct txn_step steps[TXN_STEPS_MAX];
-    uint32_t count = 0;
-    if (op->kind == OP_GET) {
-        result->version = key_version;
-        result->value = bytes_of_string(key_version == 1 ? "old" : "new");
-        return;
-    }
-    ASSERT(txn_read(op->value, steps, &count) == 0);
-    key_version = 2;
-    result->error = steps[0].version != key_version ? ERR_VERSION_MISMATCH : confirm_error;
+    ASSERT(op->kind == OP_GET);
+    *result = (struct op_result){.version = 1, .value = bytes_of_string("value")};
 }
 
-static void test_snapshot_returns_only_rows_that_were_confirmed(void **state)
+static void test_refused_snapshot_returns_none_of_the_rows_that_it_read(void **state)
 {
     (void)state;
     const struct skv_key keys[] = {{"{a}1", 4}, {"{a}2", 4}};
-    const int errors[] = {0, ERR_SESSION_EXPIRED};
-    for (size_t i = 0; i < sizeof(errors) / sizeof(errors[0]); i++) {
-        key_version = 1;
-        confirm_error = errors[i];
-        struct fake_cluster *cluster = fake_cluster_create(cluster_id_of_name("test"));
-        cluster->execute = change_keys_once;
-        struct skv_client *client = open_limited(cluster, 1); /* a reply for each key */
-        struct skv_result rows[2];
-        assert_int_equal(skv_snapshot(client, keys, 2, TIMEOUT_MS, rows), -errors[i]);
-        for (struct skv_result *row = rows; row < rows + 2; row++) {
-            assert_int_equal(row->outcome, errors[i] == 0 ? SKV_DONE : SKV_NOT_DONE);
-            assert_true(bytes_equal(bytes_of(row->value, row->value_size),
-                                    bytes_of_string(errors[i] == 0 ? "new" : "")));
-            skv_result_free(row);
-        }
-        skv_close(client);
-        fake_cluster_destroy(cluster);
+    struct fake_cluster *cluster = fake_cluster_create(cluster_id_of_name("test"));
+    cluster->execute = give_value;
+    struct skv_client *client = open_limited(cluster, 1); /* a reply for each key */
+    struct skv_result rows[2];
+    assert_int_equal(skv_snapshot(client, keys, 2, TIMEOUT_MS, rows), SKV_UNSUPPORTED);
+    for (struct skv_result *row = rows; row < rows + 2; row++) {
+        assert_int_equal(row->outcome, SKV_NOT_DONE);
+        assert_int_equal(row->value_size, 0);
     }
+    skv_close(client);
+    fake_cluster_destroy(cluster);
 }
 
 int main(void)
@@ -363,7 +342,7 @@ int main(void)
         cmocka_unit_test(test_commit_waits_while_the_leader_refuses_finish),
         cmocka_unit_test(test_each_answer_leads_to_the_right_commands_and_outcome),
         cmocka_unit_test(test_fence_names_the_record_that_decide_reads),
-        cmocka_unit_test(test_snapshot_returns_only_rows_that_were_confirmed),
+        cmocka_unit_test(test_refused_snapshot_returns_none_of_the_rows_that_it_read),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -2,7 +2,7 @@
 #include "router_fixture.h"
 
 struct report {
-    uint64_t applied_index; /* 0: a server of version 0.3 */
+    uint64_t applied_index; /* 0: the reply has no bounds */
     uint8_t age;
 };
 

@@ -30,7 +30,8 @@ static struct world {
     struct row rows[ROWS_MAX]; /* by ascending key */
     uint32_t row_count;
     uint64_t versions[SHARDS];
-    bool old_servers; /* of release 0.1.0 */
+    bool old_servers; /* they ignore the end and the direction, and do not confirm them */
+    bool passes_end;  /* they ignore the end, but confirm it */
     bool backward;    /* what is asked */
     bool changes;
     bool fails;
@@ -104,7 +105,7 @@ static void answer(const struct scan_fetch *fetch, struct buf *bytes)
         const struct row *row = &world.rows[down ? world.row_count - 1 - i : i];
         struct bytes key = key_of(row);
         if (!row->there || shard_of(row) != fetch->shard || bytes_compare(key, fetch->after) <= 0 ||
-            (!world.old_servers && fetch->before.size > 0 &&
+            (!world.old_servers && !world.passes_end && fetch->before.size > 0 &&
              bytes_compare(key, fetch->before) >= 0)) {
             continue;
         }
@@ -312,7 +313,6 @@ static void test_scan_merge_gives_each_row_once_in_order(void **state)
                                   .bytes_max = seed % 3 == 0   ? 1
                                                : seed % 3 == 1 ? 60000
                                                                : 1 << 26};
-        world.old_servers = seed % 4 == 0 && !reading.options.backward;
         world.changes = seed % 2 == 0 && world.row_count > 0;
         world.fails = seed % 7 == 0;
         if (world.row_count > 0) {
@@ -402,6 +402,27 @@ static void test_scan_merge_refuses_to_go_backward_over_old_servers(void **state
     forget_fetches();
 }
 
+static void test_scan_merge_rejects_a_row_after_its_range(void **state)
+{
+    (void)state;
+    make_world(1, ROWS_MAX, false);
+    world.passes_end = true;
+    struct scan_range range;
+    const struct skv_scan_options before_all = {.to = "", .to_size = 1};
+    assert_int_equal(scan_range_init(&range, &before_all, NULL, 0), 0);
+    const struct scan_merge_options options = {
+        .range = &range, .shard_count = SHARDS, .bytes_max = 1 << 20};
+    struct scan_merge *merge = scan_merge_create(&options);
+    ask(merge, false);
+    assert_int_equal(land(merge), ERR_PROTOCOL);
+    const struct msg_scan_row *row;
+    assert_int_equal(scan_merge_next_row(merge, &row), SCAN_WAIT);
+    world.passes_end = false;
+    scan_merge_destroy(merge);
+    scan_range_deinit(&range);
+    forget_fetches();
+}
+
 static void test_scan_merge_tells_that_a_shard_has_changed(void **state)
 {
     (void)state;
@@ -436,6 +457,7 @@ int main(void)
         cmocka_unit_test(test_scan_merge_limits_and_goes_on_behind_the_last),
         cmocka_unit_test(test_scan_merge_asks_one_shard_for_a_tag),
         cmocka_unit_test(test_scan_merge_refuses_to_go_backward_over_old_servers),
+        cmocka_unit_test(test_scan_merge_rejects_a_row_after_its_range),
         cmocka_unit_test(test_scan_merge_tells_that_a_shard_has_changed),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -208,11 +208,11 @@ static void test_failures_keep_their_deadline_and_exit_code(void **state)
 }
 
 /* Controllers that do not know the method must not be asked in any other way: they would do it. */
-static void test_dry_run_is_refused_by_earlier_controllers_and_changes_nothing(void **state)
+static void test_dry_run_is_refused_by_a_server_without_plans_and_changes_nothing(void **state)
 {
     (void)state;
     struct setup setup = setup_make();
-    expect_error(RUN("move", "--force", "--dry-run", "1", "5"), 1, "earlier version");
+    expect_error(RUN("move", "--force", "--dry-run", "1", "5"), 1, "no such method");
     assert_int_equal(setup.cluster->first_request.size, 0); /* of a change */
     setup_end(&setup);
 }
@@ -365,7 +365,7 @@ int main(int argc, char **argv)
         cmocka_unit_test(test_commands_print_and_exit_as_promised),
         cmocka_unit_test(test_failures_keep_their_deadline_and_exit_code),
         cmocka_unit_test(test_keep_is_answered_with_how_a_move_is_undone),
-        cmocka_unit_test(test_dry_run_is_refused_by_earlier_controllers_and_changes_nothing),
+        cmocka_unit_test(test_dry_run_is_refused_by_a_server_without_plans_and_changes_nothing),
         cmocka_unit_test(test_put_without_an_answer_is_unknown),
         cmocka_unit_test(test_query_shows_the_config),
         cmocka_unit_test(test_load_puts_every_row),

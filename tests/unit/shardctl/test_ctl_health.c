@@ -138,7 +138,7 @@ static void answer_query(void *context, struct rpc_call *call, struct bytes requ
     buf_deinit(&bytes);
 }
 
-static void listen_on(struct server *server, bool knows_scrub)
+static void listen_on(struct server *server)
 {
     struct rpc_server_options options =
         rpc_server_options_default(port_take_address(server->address));
@@ -148,9 +148,7 @@ static void listen_on(struct server *server, bool knows_scrub)
            0);
     ASSERT(rpc_server_add_unary(server->server, METHOD_ADMIN_CHANGE_MEMBER, refuse_change, NULL) ==
            0);
-    if (knows_scrub) {
-        ASSERT(rpc_server_add_unary(server->server, METHOD_ADMIN_SCRUB, answer_scrub, server) == 0);
-    }
+    ASSERT(rpc_server_add_unary(server->server, METHOD_ADMIN_SCRUB, answer_scrub, server) == 0);
     ASSERT(rpc_server_start(server->server) == 0);
 }
 
@@ -163,7 +161,7 @@ static void stop(struct server *server)
 }
 
 /* A controller that leads itself, and a group whose replica 1 leads; all is well. */
-static void world_begin(bool knows_scrub)
+static void world_begin(void)
 {
     struct rpc_options options = rpc_options_default();
     world = (struct world){0};
@@ -171,7 +169,7 @@ static void world_begin(bool knows_scrub)
     ctl_run_servers_mutex = &world.mutex;
     ASSERT(rpc_create(&options, &world.rpc) == 0);
     for (uint32_t i = 0; i < SERVERS; i++) {
-        listen_on(&world.servers[i], knows_scrub);
+        listen_on(&world.servers[i]);
     }
     for (uint32_t i = 0; i < SERVERS; i++) {
         struct msg_status_response *status = &world.servers[i].status;
@@ -228,7 +226,7 @@ static void expect_replica_2(int code, const char *part)
 static void test_health_says_yes_when_all_is_well(void **state)
 {
     (void)state;
-    world_begin(true);
+    world_begin();
     expect_out_keywords(RUN("health"),
                         "healthy & 4 servers & 1 group & group 1 & no scrub has run & shardctl scrub");
     for (int i = 0; i < 4; i++) { /* the leader is one of them */
@@ -255,7 +253,7 @@ static void test_health_says_yes_when_all_is_well(void **state)
 static void test_health_names_each_replica_that_is_not_well(void **state)
 {
     (void)state;
-    world_begin(true);
+    world_begin();
     struct msg_status_response *second = &world.servers[2].status;
     struct msg_status_response *leader = &world.servers[1].status;
     const struct msg_status_response well = *second;
@@ -310,7 +308,7 @@ static void test_health_names_each_replica_that_is_not_well(void **state)
 static void test_health_gives_a_follower_time_to_follow(void **state)
 {
     (void)state;
-    world_begin(true);
+    world_begin();
     world.servers[2].status.applied = COMMITTED - 5;
     world.servers[2].applies = 2; /* there at the fourth question */
     expect_out_keywords(RUN("health", "--lag=20s"),
@@ -323,7 +321,7 @@ static void test_health_does_not_compare_answers_of_one_round(void **state)
 {
     (void)state;
     for (uint32_t ahead = 1; ahead <= 2; ahead++) { /* the leader, then a follower */
-        world_begin(true);
+        world_begin();
         for (uint32_t i = 1; i < SERVERS; i++) {
             world.servers[i].applies = 10;
         }
@@ -332,7 +330,7 @@ static void test_health_does_not_compare_answers_of_one_round(void **state)
         expect_out_keywords(RUN("health", "--lag=0"), "healthy & 4 servers");
         world_end();
     }
-    world_begin(true);
+    world_begin();
     world.servers[2].status.commit = COMMITTED + 2;
     expect_error(RUN("health", "--lag=0"), 1, "new, empty group");
     world_end();
@@ -341,7 +339,7 @@ static void test_health_does_not_compare_answers_of_one_round(void **state)
 static void test_health_names_who_does_not_answer(void **state)
 {
     (void)state;
-    world_begin(true);
+    world_begin();
     stop(&world.servers[2]);
     expect_error(RUN("health", "--lag=0"), 1, "replica 2");
     expect_error(RUN("health", "--lag=0", world.servers[2].address), 6, "refused");
@@ -361,7 +359,7 @@ static void test_health_names_who_does_not_answer(void **state)
 static void test_versions_are_a_note(void **state)
 {
     (void)state;
-    world_begin(true);
+    world_begin();
     (void)strcpy(world.servers[2].status.version, "1.1");
     struct run run = RUN("health");
     assert_int_equal(run.code, 0);
@@ -373,7 +371,7 @@ static void test_versions_are_a_note(void **state)
 static void test_status_shows_what_needs_attention(void **state)
 {
     (void)state;
-    world_begin(true);
+    world_begin();
     (void)strcpy(world.servers[2].status.attention, "its disk is slow");
     world.servers[2].status.disk_total_bytes = 10;
     world.servers[1].status.foundation = 0xfedcba9876543210;
@@ -400,7 +398,7 @@ static void test_status_shows_what_needs_attention(void **state)
 static void test_scrub_waits_and_says_what_was_found(void **state)
 {
     (void)state;
-    world_begin(true);
+    world_begin();
     expect_out_keywords(RUN("scrub", "1"), "group 1 & scrub started & shardctl status");
     world.servers[1].compares = 2;
     expect_out_keywords(RUN("scrub", "--wait"), "group 1 & 2023-11-14 22:13 UTC & all replicas match");
@@ -417,11 +415,16 @@ static void test_scrub_waits_and_says_what_was_found(void **state)
     world_end();
 }
 
-static void test_scrub_of_older_servers_is_refused_in_words(void **state)
+static void test_cluster_of_0_3_is_refused_once(void **state)
 {
     (void)state;
-    world_begin(false);
-    expect_error(RUN("scrub"), 1, "older");
+    world_begin();
+    pthread_mutex_lock(&world.mutex);
+    world.servers[0].status.cluster_id = 1;
+    (void)strcpy(world.servers[0].status.version, "0.3.0");
+    pthread_mutex_unlock(&world.mutex);
+    expect_error(RUN("scrub"), 1, "0.3.0 or earlier & upgrade the servers");
+    expect_error(RUN("get", "k"), 1, "0.3.0 or earlier & upgrade the servers");
     world_end();
 }
 
@@ -436,7 +439,7 @@ static void unlist_the_leader(void)
 static void test_member_change_is_confirmed_by_a_leader_that_is_no_longer_listed(void **state)
 {
     (void)state;
-    world_begin(true);
+    world_begin();
     world.on_change = unlist_the_leader;
     expect_out_keywords(RUN("member", "set-address", "--force", "1", "1=127.0.0.1:1"), "OK");
     world_end();
@@ -453,7 +456,7 @@ static void lose_the_leader(void)
 static void test_member_change_that_no_leader_confirms_is_unknown(void **state)
 {
     (void)state;
-    world_begin(true);
+    world_begin();
     world.on_change = lose_the_leader;
     expect_error(RUN("member", "remove", "--timeout=2s", "1", "3"), 3, "outcome unknown");
     world_end();
@@ -470,7 +473,7 @@ int main(int argc, char **argv)
         cmocka_unit_test(test_versions_are_a_note),
         cmocka_unit_test(test_status_shows_what_needs_attention),
         cmocka_unit_test(test_scrub_waits_and_says_what_was_found),
-        cmocka_unit_test(test_scrub_of_older_servers_is_refused_in_words),
+        cmocka_unit_test(test_cluster_of_0_3_is_refused_once),
         cmocka_unit_test(test_member_change_is_confirmed_by_a_leader_that_is_no_longer_listed),
         cmocka_unit_test(test_member_change_that_no_leader_confirms_is_unknown),
     };

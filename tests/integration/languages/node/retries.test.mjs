@@ -93,7 +93,7 @@ test('a write that was never sent is not executed, and a read is never unknown',
   const address = await unreachable(t);
   await assert.rejects(connect(t, address).put('k', 'v', { timeoutMs: 200 }), { name: 'NotExecutedError', message: RegExp(address) });
   const db = connect(t, await mock(t, { Get: replies(broken), Put: replies() }));
-  await assert.rejects(db.delete('k'), { name: 'NotExecutedError', message: /0\.3\.0/ });
+  await assert.rejects(db.delete('k'), { name: 'NotExecutedError', message: /0\.4\.0/ });
   await assert.rejects(db.get('k', { timeoutMs: 100 }), NotExecutedError);
   await assert.rejects(db.put('k', 'v', { timeoutMs: 100 }), { name: 'UnknownOutcomeError' });
 });
