@@ -94,14 +94,13 @@ struct options {
 
 /* As struct skv_scan_options; what is not set is NULL or 0 there. */
 struct scan_options {
-    std::optional<std::string> prefix{}, from{}, to{}, tag{}, cursor{};
+    std::optional<std::string> prefix{}, tag{}, cursor{};
     std::uint64_t limit = 0;
     std::uint64_t bytes_max = 0;
     bool keys_only = false;
-    bool backward = false;
     bool consistent = false;
-    std::optional<std::string> start{}, end{}; /* `from` and `to` are their aliases */
-    bool reverse = false;                      /* and `backward` */
+    std::optional<std::string> start{}, end{};
+    bool reverse = false;
 };
 
 using ready_function = void (*)(void *context);
@@ -227,16 +226,14 @@ inline skv_scan_options to_raw_scan(const scan_options &given)
     skv_scan_options raw{};
     raw.size = sizeof(raw);
     set_bytes(raw.prefix, raw.prefix_size, given.prefix);
-    set_bytes(raw.from, raw.from_size, given.from);
     set_bytes(raw.start, raw.start_size, given.start);
-    set_bytes(raw.to, raw.to_size, given.to);
     set_bytes(raw.end, raw.end_size, given.end);
     set_bytes(raw.tag, raw.tag_size, given.tag);
     set_bytes(raw.cursor, raw.cursor_size, given.cursor);
     raw.limit = given.limit;
     raw.bytes_max = given.bytes_max;
     raw.keys_only = given.keys_only;
-    raw.backward = given.reverse || given.backward;
+    raw.reverse = given.reverse;
     raw.consistent = given.consistent;
     return raw;
 }

@@ -11,12 +11,12 @@ namespace shardkv
 
 /* As struct skv_deletion_options. */
 struct deletion_options {
-    std::string prefix{}, from{}, to{};
+    std::string prefix{};
     bool unbounded = false;
     bool dry_run = false;
     std::uint32_t batch_keys = 0;
     milliseconds timeout = default_timeout;
-    std::string start{}, end{}; /* `from` and `to` are their aliases */
+    std::string start{}, end{};
     bool skip_count = false;
 };
 
@@ -42,10 +42,6 @@ class deletion
         raw.size = sizeof(raw);
         raw.prefix = options.prefix.data();
         raw.prefix_size = options.prefix.size();
-        raw.from = options.from.data();
-        raw.from_size = options.from.size();
-        raw.to = options.to.data();
-        raw.to_size = options.to.size();
         raw.start = options.start.data();
         raw.start_size = options.start.size();
         raw.end = options.end.data();

@@ -96,20 +96,6 @@ int ctl_count_flag(int argc, char **argv, const char *flag, bool bare)
     return count;
 }
 
-/* Returns the complaint about a bound that is given under both its names, or NULL. */
-static const char *find_repeated_bound(int argc, char **argv)
-{
-    if (ctl_count_flag(argc, argv, "--start", true) > 0 &&
-        ctl_count_flag(argc, argv, "--from", true) > 0) {
-        return "--from is an alias of --start; give only one";
-    }
-    if (ctl_count_flag(argc, argv, "--end", true) > 0 &&
-        ctl_count_flag(argc, argv, "--to", true) > 0) {
-        return "--to is an alias of --end; give only one";
-    }
-    return NULL;
-}
-
 /* `set` ends with the global flags. They are only named here; `shardctl --help` describes them. */
 static void print_command_help(const struct ctl *ctl, struct flag_set set)
 {
@@ -217,11 +203,6 @@ bool ctl_parse(struct ctl *ctl, const struct ctl_spec *spec, int argc, char **ar
         *exit_code = hint != NULL
                          ? ctl_usage(ctl, "%.*s; %s", (int)strcspn(message, ";"), message, hint)
                          : ctl_usage(ctl, "%s", message);
-        return false;
-    }
-    const char *repeated = find_repeated_bound(argc, argv);
-    if (repeated != NULL) {
-        *exit_code = ctl_usage(ctl, "%s", repeated);
         return false;
     }
     for (int i = 0; i < *count && !takes_empty_text(spec->name); i++) {

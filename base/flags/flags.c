@@ -25,30 +25,6 @@
 #define HELP_COLUMNS_MAX     100
 #define HELP_COLUMN_INDENT   8
 
-/* Renamed flags. The old name is accepted wherever a flag table has a row with the new name. */
-static const struct alias {
-    const char *name;
-    const char *old_name;
-    const char *old_environment; /* or NULL */
-} aliases[] = {
-    {"allow-downgrade", "keep-way-back", "SHARDKV_KEEP_WAY_BACK"},
-    {"end", "to", NULL},
-    {"full", "whole", NULL},
-    {"speculative", "second-runners", NULL},
-    {"start", "from", NULL},
-};
-
-/* Returns NULL if the flag was never renamed. */
-static const struct alias *alias_of(const struct flag *flag)
-{
-    for (size_t i = 0; i < sizeof(aliases) / sizeof(aliases[0]); i++) {
-        if (strcmp(aliases[i].name, flag->name) == 0) {
-            return &aliases[i];
-        }
-    }
-    return NULL;
-}
-
 /* --- Single values --- */
 
 static bool host_name_is_valid(const char *host, size_t size)
@@ -242,9 +218,7 @@ static bool name_equals(const char *known, const char *name, size_t size)
 const struct flag *flags__find(const struct flag_set *set, const char *name, size_t size)
 {
     for (size_t i = 0; i < set->count; i++) {
-        const struct alias *alias = alias_of(&set->flags[i]);
-        if (name_equals(set->flags[i].name, name, size) ||
-            (alias != NULL && name_equals(alias->old_name, name, size))) {
+        if (name_equals(set->flags[i].name, name, size)) {
             return &set->flags[i];
         }
     }
@@ -328,11 +302,7 @@ static int flags_fill_from_environment(const struct flag_set *set, bool *given,
     int error = 0;
     for (size_t i = 0; i < set->count && error == 0; i++) {
         const struct flag *flag = &set->flags[i];
-        const struct alias *alias = alias_of(flag);
         const char *variable = flag->environment;
-        if (alias != NULL && environment_value(variable) == NULL) {
-            variable = alias->old_environment;
-        }
         const char *text = given[i] ? NULL : environment_value(variable);
         if (text != NULL) {
             given[i] = true;
@@ -482,23 +452,6 @@ static void help_add_name(struct buf *line, const char *name, enum flag_kind kin
     }
 }
 
-/* The line starts with the old name because the compatibility tests look for flags there. */
-static void help_alias(const struct flag *flag, FILE *out)
-{
-    const struct alias *alias = alias_of(flag);
-    if (alias == NULL) {
-        return;
-    }
-    struct buf line = {0};
-    help_add_name(&line, alias->old_name, flag->kind);
-    if (alias->old_environment != NULL) {
-        buf_printf(&line, ", %s", alias->old_environment);
-    }
-    fprintf(out, "%*s%.*s: older spelling, still accepted.\n", HELP_COLUMN_INDENT, "",
-            (int)line.size, (const char *)line.data);
-    buf_deinit(&line);
-}
-
 static void help_flag(const struct flag *flag, FILE *out)
 {
     if (flag->kind == FLAG_BOOL && strncmp(flag->name, "no-", 3) == 0) {
@@ -529,7 +482,6 @@ void flags_help_entries(const struct flag *flags, size_t count, FILE *out)
 {
     for (size_t i = 0; i < count; i++) {
         help_flag(&flags[i], out);
-        help_alias(&flags[i], out);
     }
 }
 

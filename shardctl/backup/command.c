@@ -127,7 +127,7 @@ static int run_prune(struct ctl *ctl, const struct place_address *address,
 static int run_one(struct ctl *ctl, const struct ctl_spec *spec, const struct flags *flags,
                    char **words, int count)
 {
-    static const char *const verbs[] = {"verify", "ls", "prune"};
+    static const char *const verbs[] = {"verify", "ls", "prune", "schedule"};
     const struct place_address address = {words[count - 1], flags->endpoint, flags->key_file, NULL};
     struct backup_options options = {.keyspace = flags->keyspace, .whole = flags->whole};
     if (flags->keyspace != NULL && (count == 2 || flags->follow)) {
@@ -144,16 +144,11 @@ static int run_one(struct ctl *ctl, const struct ctl_spec *spec, const struct fl
                              verbs[i], verbs[i], verbs[i]);
         }
     }
-    bool schedules = strcmp(words[0], "schedule") == 0;
-    if (schedules && count == 2) {
+    if (strcmp(words[0], "schedule") == 0) {
         return run_schedule(ctl, &address, flags);
     }
     if (flags->every_ns != 0 || flags->node_credentials) {
         return ctl_usage(ctl, "--every and --node-credentials apply only to backup schedule DIR");
-    }
-    if (schedules) { /* version 0.3 accepted this name for a directory */
-        fprintf(stderr, "note: backing up into the directory ./schedule; to see the schedule, run "
-                        "'shardctl backup schedule show'\n");
     }
     bool prunes = strcmp(words[0], "prune") == 0;
     if (!prunes && (flags->keep != 0 || flags->keep_within != NULL || flags->dry_run)) {

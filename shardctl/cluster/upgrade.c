@@ -1,6 +1,6 @@
 /* upgrade: which groups have finished one, and the word that ends the way back. A group's level says
  * what its log and files may hold; it rises to what all its members read, on that word, or by itself if
- * all of them run with --no-keep-way-back. Thread: main. */
+ * all of them run with --no-allow-downgrade. Thread: main. */
 #include "shardctl/view.h"
 
 #include "proto/methods.h"

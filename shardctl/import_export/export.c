@@ -104,7 +104,6 @@ int ctl_export(struct ctl *ctl, int argc, char **argv)
     bool keys_only = false;
     bool internal = false;
     bool per_shard = false;
-    bool consistent = false;
     const char *format = "jsonl";
     const char *confirm = "auto";
     const struct flag rows[] = {
@@ -123,8 +122,6 @@ int ctl_export(struct ctl *ctl, int argc, char **argv)
          "Verify the rows against a second replica's checksum. auto: verify when possible, "
          "except with --prefix or --keys-only. always: fail if verification is impossible. "
          "never: do not verify."},
-        {"consistent", FLAG_BOOL, &consistent, 0, 0, false, NULL, NULL,
-         "Has no effect: without --per-shard, an export always reads one cluster snapshot."},
         {"per-shard", FLAG_BOOL, &per_shard, 0, 0, false, NULL, NULL,
          "Read each shard separately, not from one cluster snapshot. Transactions may be split."},
     };
@@ -154,8 +151,6 @@ int ctl_export(struct ctl *ctl, int argc, char **argv)
                                     .per_shard = per_shard};
         if (strcmp(format, "jsonl") != 0) {
             code = ctl_usage(ctl, "--format=%s: only jsonl is supported", format);
-        } else if (consistent && per_shard) {
-            code = ctl_usage(ctl, "--consistent and --per-shard are mutually exclusive");
         } else if (!internal && gateway_keys_find(exporter.prefix) != NULL) {
             code = ctl_usage(ctl, "--prefix selects only a gateway's rows; " GATEWAY_ADVICE
                                   ", or add --internal to inspect them");

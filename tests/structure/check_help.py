@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Checks the layout of --help, and that renamed flags keep their old names. Needs no cluster.
+"""Checks the layout of --help, and the sources of a flag. Needs no cluster.
 
     check_help.py BIN_DIR
 """
@@ -15,12 +15,6 @@ BINARIES = Path(sys.argv[1]).resolve()
 SERVERS = ["shardkv", "shardkv recover", "shardctrler", "shardctrler recover", "shardkv-worker", "shardkv-redis", "shardkv-redis import",
            "shardkv-etcd", "shardkv-etcd import"]
 GLOBAL_FLAGS = {"controllers", "cluster", "timeout", "json", "tls-ca", "tls-cert", "tls-key", "token-file"}
-ALIASES = [
-    ("shardkv", "keep-way-back", "allow-downgrade"),
-    ("shardctrler", "keep-way-back", "allow-downgrade"),
-    ("shardctl backup", "whole", "full"),
-    ("shardctl job", "second-runners", "speculative"),
-]
 
 
 def run(command, *arguments, **variables):
@@ -90,49 +84,24 @@ class Layout(unittest.TestCase):
         self.assertNotIn("--timeout defaults", help_of("shardctl put"))
 
 
-class Aliases(unittest.TestCase):
-    def check_config(self, lines, *arguments, **variables):
+class AllowDowngrade(unittest.TestCase):
+    def check_config(self, lines, **variables):
         with tempfile.TemporaryDirectory() as directory:
             config = Path(directory, "config")
             config.write_text(f"cluster = test\nid = 1\npeers = 1=127.0.0.1:7000\ndata = {directory}/data\n{lines}\n")
-            return run("shardctrler", "--check", f"--config={config}", *arguments, **variables)
+            return run("shardctrler", "--check", f"--config={config}", **variables)
 
     def assert_rejected(self, result, reason):
         self.assertEqual(result.returncode, 2)
         self.assertIn(reason, result.stderr)
 
-    def test_help_describes_the_new_name_and_mentions_the_old(self):
-        for command, old, new in ALIASES:
-            with self.subTest(command):
-                text = help_of(command)
-                self.assertEqual(described_flags(text) & {old, new}, {new})
-                self.assertIn(f"--{old}, --no-{old}", text)
-
-    def test_command_line(self):
-        for command, old, new in ALIASES:
-            with self.subTest(command):
-                self.assert_rejected(run(command, f"--{old}=maybe"), f"--{new}=maybe")
-                result = run(command, f"--{old}", f"--no-{old}", f"--{new}", f"--no-{new}", "--sentinel")
-                self.assert_rejected(result, "unknown flag --sentinel")
-
-    def test_other_commands_reject_the_old_name(self):
-        self.assert_rejected(run("shardctl job", "--whole"), "unknown flag --whole")
-
     def test_config_file(self):
-        for name in ("keep-way-back", "allow-downgrade"):
-            self.assertEqual(self.check_config(f"{name} = off").returncode, 0)
-        self.assert_rejected(self.check_config("keep-way-back = on\nallow-downgrade = off"), "already set")
+        self.assertEqual(self.check_config("allow-downgrade = off").returncode, 0)
+        self.assert_rejected(self.check_config("allow-downgrade = on\nallow-downgrade = off"), "already set")
 
     def test_environment(self):
-        for name in ("SHARDKV_KEEP_WAY_BACK", "SHARDKV_ALLOW_DOWNGRADE"):
-            self.assertEqual(self.check_config("", **{name: "false"}).returncode, 0)
-            self.assert_rejected(self.check_config("", **{name: "maybe"}), f"{name}=maybe")
-
-    def test_the_flag_and_the_new_variable_override_the_old_variable(self):
-        old = {"SHARDKV_KEEP_WAY_BACK": "maybe"}
-        self.assertEqual(self.check_config("", "--no-keep-way-back", **old).returncode, 0)
-        self.assertEqual(self.check_config("", SHARDKV_ALLOW_DOWNGRADE="on", **old).returncode, 0)
-        self.assert_rejected(self.check_config("", SHARDKV_ALLOW_DOWNGRADE="", **old), "SHARDKV_KEEP_WAY_BACK=maybe")
+        self.assertEqual(self.check_config("", SHARDKV_ALLOW_DOWNGRADE="false").returncode, 0)
+        self.assert_rejected(self.check_config("", SHARDKV_ALLOW_DOWNGRADE="maybe"), "SHARDKV_ALLOW_DOWNGRADE=maybe")
 
 
 if __name__ == "__main__":

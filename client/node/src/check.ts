@@ -70,13 +70,6 @@ export function callback(name: string, value: unknown): void {
   if (typeof value !== 'function') throw wrongType(name, 'a function', value);
 }
 
-/** Returns the name and the value of an option that has two names. */
-export function aliased<T>(options: T, name: keyof T & string, alias: keyof T & string): [string, unknown] {
-  if (options[alias] === undefined) return [name, options[name]];
-  if (options[name] !== undefined) throw new TypeError(`${alias} is an alias of ${name}; set only one of them`);
-  return [alias, options[alias]];
-}
-
 export const isObject = (value: unknown): boolean => Object.prototype.toString.call(value) === '[object Object]';
 
 /** Rejects unknown properties: a misspelled `ttlMs` or `prefix` must not be ignored. */

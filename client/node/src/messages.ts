@@ -3,8 +3,8 @@ import { randomUUID } from 'node:crypto';
 import * as check from './check';
 import type { Condition, Entry, Operation, Transaction, TxScanOptions } from './types';
 
-export const RANGE_OPTIONS = ['prefix', 'start', 'end', 'from', 'to'] as const;
-export const SCAN_OPTIONS = [...RANGE_OPTIONS, 'tag', 'limit', 'keysOnly', 'reverse', 'backward'];
+export const RANGE_OPTIONS = ['prefix', 'start', 'end'] as const;
+export const SCAN_OPTIONS = [...RANGE_OPTIONS, 'tag', 'limit', 'keysOnly', 'reverse'];
 
 const CHUNK_ITEMS_MAX = 1024;
 const CHUNK_BYTES_MAX = 1 << 20;
@@ -91,12 +91,12 @@ export function transactionRequest(transaction: Transaction, givenId?: string) {
 export function scanRequest(options: TxScanOptions) {
   return {
     prefix: check.optional(check.bytes, 'prefix', options.prefix, 0, check.KEY_BYTES_MAX),
-    start: check.optional(check.bytes, ...check.aliased(options, 'start', 'from'), 0, check.KEY_BYTES_MAX),
-    end: check.optional(check.key, ...check.aliased(options, 'end', 'to')), // The server would read an empty end as no bound.
+    start: check.optional(check.bytes, 'start', options.start, 0, check.KEY_BYTES_MAX),
+    end: check.optional(check.key, 'end', options.end), // The server would read an empty end as no bound.
     tag: check.optional(check.key, 'tag', options.tag),
     limit: check.optional(check.integer, 'limit', options.limit, 1),
     keysOnly: check.optional(check.boolean, 'keysOnly', options.keysOnly),
-    reverse: check.optional(check.boolean, ...check.aliased(options, 'reverse', 'backward')),
+    reverse: check.optional(check.boolean, 'reverse', options.reverse),
   };
 }
 

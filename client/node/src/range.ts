@@ -12,7 +12,7 @@ import type { CountOptions, DeleteRangeOptions, Entry, Scan, ScanOptions } from 
 
 const DELETE_BATCH_KEYS = 1024;
 const DELETE_BATCH_KEYS_MAX = 4096;
-const DELETE_OPTIONS = ['all', 'unbounded', 'dryRun', 'skipCount', 'batchKeys', 'onProgress'];
+const DELETE_OPTIONS = ['all', 'dryRun', 'skipCount', 'batchKeys', 'onProgress'];
 
 function parseScan(options: ScanOptions) {
   check.object('options', options, [...SCAN_OPTIONS, 'consistent', 'cursor', ...CALL_OPTIONS]);
@@ -85,7 +85,7 @@ export async function deleteRange(connection: Connection, options: DeleteRangeOp
     if (name in options) check.key(name, options[name]);
   }
   const { prefix, start, end } = scanRequest(options);
-  if (!check.optional(check.boolean, ...check.aliased(options, 'all', 'unbounded')) && !prefix && !start && !end) {
+  if (!check.optional(check.boolean, 'all', options.all) && !prefix && !start && !end) {
     throw new TypeError('deleteRange needs a prefix, start or end; to delete every key, set all: true');
   }
   const callOptions = { timeoutMs: options.timeoutMs, signal: options.signal };

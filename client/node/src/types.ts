@@ -84,10 +84,6 @@ export interface Range {
   prefix?: Bytes;
   start?: Bytes;
   end?: Bytes;
-  /** An alias of `start`. */
-  from?: Bytes;
-  /** An alias of `end`. */
-  to?: Bytes;
 }
 
 export interface TxScanOptions extends Range {
@@ -96,8 +92,6 @@ export interface TxScanOptions extends Range {
   limit?: number;
   keysOnly?: boolean;
   reverse?: boolean;
-  /** An alias of `reverse`. */
-  backward?: boolean;
 }
 
 export interface ScanOptions extends TxScanOptions, CallOptions {
@@ -119,8 +113,6 @@ export type CountOptions = Range & CallOptions & Pick<ScanOptions, 'tag' | 'cons
 export interface DeleteRangeOptions extends Range, CallOptions {
   /** Confirms that a call without bounds is meant to delete every key. */
   all?: boolean;
-  /** An alias of `all`. */
-  unbounded?: boolean;
   /** Only counts the keys. */
   dryRun?: boolean;
   /**

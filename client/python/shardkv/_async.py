@@ -330,16 +330,13 @@ class AsyncClient:
         start: Text | None = None,
         end: Text | None = None,
         tag: Text | None = None,
-        reverse: bool | None = None,
+        reverse: bool = False,
         consistent: bool = False,
         keys_only: bool = False,
         limit: int = 0,
         cursor: Text | None = None,
         bytes_max: int = 0,
         timeout: Duration | None = None,
-        from_: Text | None = None,
-        to: Text | None = None,
-        backward: bool | None = None,
     ) -> AsyncScan:
         """Iterates over rows in key order. Takes the arguments of Client.scan.
 
@@ -348,7 +345,7 @@ class AsyncClient:
         """
         options = to_scan_options(
             prefix=prefix, start=start, end=end, tag=tag, reverse=reverse, consistent=consistent, keys_only=keys_only,
-            limit=limit, cursor=cursor, bytes_max=bytes_max, from_=from_, to=to, backward=backward,
+            limit=limit, cursor=cursor, bytes_max=bytes_max,
         )
         timeout_s = self._seconds(timeout)
         return AsyncScan(Scan(self._opened(), self, options, timeout_s), timeout_s, self._threads)
@@ -383,14 +380,11 @@ class AsyncClient:
         tag: Text | None = None,
         consistent: bool = False,
         timeout: Duration | None = None,
-        from_: Text | None = None,
-        to: Text | None = None,
     ) -> int:
         """Counts the keys that scan would return. See Client.count."""
         await self._connected()
         async with self.scan(
             prefix=prefix, start=start, end=end, tag=tag, consistent=consistent, keys_only=True, timeout=timeout,
-            from_=from_, to=to,
         ) as rows:
             total = 0
             async for _ in rows:
@@ -415,14 +409,10 @@ class AsyncClient:
         batch_keys: int = 0,
         progress: Progress | None = None,
         timeout: Duration | None = None,
-        from_: Text | None = None,
-        to: Text | None = None,
     ) -> int:
         """Deletes the keys from `start` up to but excluding `end`, and returns their number. See Client.delete_range."""
         timeout_s = self._seconds(timeout)
-        options = to_deletion_options(
-            unbounded, dry_run, batch_keys, timeout_s, prefix=prefix, start=start, end=end, from_=from_, to=to
-        )
+        options = to_deletion_options(unbounded, dry_run, batch_keys, timeout_s, prefix=prefix, start=start, end=end)
         options.skip_count = bool(skip_count)
         with contextlib.closing(Deletion(await self._connected(), options)) as deletion:
             while not deletion.totals.finished:

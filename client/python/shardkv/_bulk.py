@@ -20,7 +20,6 @@ from ._words import (
     Text,
     not_done,
     set_texts,
-    spelling,
     to_count,
     to_key,
     to_ms,
@@ -112,9 +111,9 @@ def to_deletion_options(
         size=ctypes.sizeof(DeletionOptions), timeout_ms=to_ms(timeout_s), unbounded=bool(unbounded), dry_run=bool(dry_run)
     )
     options.batch_keys = to_count("batch_keys", batch_keys, 32)
-    set_texts(options, ("prefix", "from_", "to"), bounds)
-    if options.to is not None and options.to_size == 0:  # the C library would read it as "no upper bound"
-        raise ValueError(f"{spelling('to', bounds)} is empty; give a key, or None for no upper bound")
+    set_texts(options, ("prefix", "start", "end"), bounds)
+    if options.end is not None and options.end_size == 0:  # the C library would read it as "no upper bound"
+        raise ValueError("end is empty; give a key, or None for no upper bound")
     return options
 
 

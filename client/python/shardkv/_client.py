@@ -334,16 +334,13 @@ class Client:
         start: Text | None = None,
         end: Text | None = None,
         tag: Text | None = None,
-        reverse: bool | None = None,
+        reverse: bool = False,
         consistent: bool = False,
         keys_only: bool = False,
         limit: int = 0,
         cursor: Text | None = None,
         bytes_max: int = 0,
         timeout: Duration | None = None,
-        from_: Text | None = None,
-        to: Text | None = None,
-        backward: bool | None = None,
     ) -> Scan:
         """Iterates over the rows of all shards in bytewise key order. A row must satisfy all given bounds.
 
@@ -354,11 +351,11 @@ class Client:
 
         `timeout` applies to each row. `cursor` resumes an earlier scan; see Scan.cursor. `bytes_max` limits the read-
         ahead memory (0: 64 MiB). With `consistent`, all rows come from one snapshot of the cluster, which never
-        contains part of a transaction. `from_`, `to` and `backward` are aliases of `start`, `end` and `reverse`.
+        contains part of a transaction.
         """
         options = to_scan_options(
             prefix=prefix, start=start, end=end, tag=tag, reverse=reverse, consistent=consistent, keys_only=keys_only,
-            limit=limit, cursor=cursor, bytes_max=bytes_max, from_=from_, to=to, backward=backward,
+            limit=limit, cursor=cursor, bytes_max=bytes_max,
         )
         timeout_s = self._seconds(timeout)
         return Scan(self._connection, self, options, timeout_s)
@@ -400,13 +397,10 @@ class Client:
         tag: Text | None = None,
         consistent: bool = False,
         timeout: Duration | None = None,
-        from_: Text | None = None,
-        to: Text | None = None,
     ) -> int:
         """Counts the keys that scan would return. It reads every such key, but no values."""
         with self.scan(
             prefix=prefix, start=start, end=end, tag=tag, consistent=consistent, keys_only=True, timeout=timeout,
-            from_=from_, to=to,
         ) as rows:
             return sum(1 for _ in rows)
 
@@ -426,8 +420,6 @@ class Client:
         batch_keys: int = 0,
         progress: Progress | None = None,
         timeout: Duration | None = None,
-        from_: Text | None = None,
-        to: Text | None = None,
     ) -> int:
         """Deletes the keys from `start` up to but excluding `end`, and returns their number.
 
@@ -437,9 +429,7 @@ class Client:
         With `skip_count`, an ordered prefix takes constant time per shard, and the result is a lower bound.
         """
         timeout_s = self._seconds(timeout)
-        options = to_deletion_options(
-            unbounded, dry_run, batch_keys, timeout_s, prefix=prefix, start=start, end=end, from_=from_, to=to
-        )
+        options = to_deletion_options(unbounded, dry_run, batch_keys, timeout_s, prefix=prefix, start=start, end=end)
         options.skip_count = bool(skip_count)
         with contextlib.closing(Deletion(self._connection, options)) as deletion:
             while not deletion.totals.finished:

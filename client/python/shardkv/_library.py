@@ -85,6 +85,11 @@ class ScanOptions(ctypes.Structure):
         ("keys_only", c_int),
         ("backward", c_int),
         ("consistent", c_int64),
+        ("start", c_char_p),
+        ("start_size", c_size_t),
+        ("end", c_char_p),
+        ("end_size", c_size_t),
+        ("reverse", c_int64),
     ]
 
 

@@ -14,7 +14,7 @@ from ._events import Event
 from ._green import native_lock
 from ._library import ScanOptions, ScanRow
 from ._waiting import cleanup_timeout, in_background, poll, share_thread
-from ._words import Row, Text, not_done, set_texts, spelling, to_count
+from ._words import Row, Text, not_done, set_texts, to_count
 
 # What asking again does not mend.
 FINAL = {Code.INVALID, Code.TOO_LARGE, Code.UNSUPPORTED, Code.WRONG_CLUSTER, Code.SNAPSHOT_LOST, Code.DENIED}
@@ -30,18 +30,18 @@ def copy_row(given: ScanRow) -> Row:
 def to_scan_options(
     *, limit: int, keys_only: bool, cursor: Text | None = None, bytes_max: int = 0, consistent: bool = False, **given: object
 ) -> ScanOptions:
-    """`given` has the bounds, the tag and the direction, under their names and aliases."""
+    """`given` has the bounds, the tag and the direction."""
     options = ScanOptions(
         size=ctypes.sizeof(ScanOptions),
         limit=to_count("limit", limit),
         bytes_max=to_count("bytes_max", bytes_max),
         keys_only=bool(keys_only),
-        backward=bool(given.get(spelling("backward", given))),
+        reverse=bool(given.get("reverse")),
         consistent=bool(consistent),
     )
     if isinstance(cursor, str):
         raise TypeError(f"cursor is of type {type(cursor).__name__}; give the bytes from scan.cursor")
-    set_texts(options, ("prefix", "from_", "to", "tag", "cursor"), {**given, "cursor": cursor})
+    set_texts(options, ("prefix", "start", "end", "tag", "cursor"), {**given, "cursor": cursor})
     return options
 
 

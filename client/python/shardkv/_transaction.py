@@ -43,17 +43,13 @@ class _Attempt(Generic[Written, Rows]):
         start: Text | None = None,
         end: Text | None = None,
         tag: Text | None = None,
-        reverse: bool | None = None,
+        reverse: bool = False,
         keys_only: bool = False,
         limit: int = 0,
-        from_: Text | None = None,
-        to: Text | None = None,
-        backward: bool | None = None,
     ) -> Rows:
         """Returns the rows of a range as a list. The options are those of Client.scan."""
         options = to_scan_options(
             prefix=prefix, start=start, end=end, tag=tag, reverse=reverse, keys_only=keys_only, limit=limit,
-            from_=from_, to=to, backward=backward,
         )
         return self._scan(options)
 

@@ -18,7 +18,6 @@ else:
 Text = Union[str, ReadableBuffer]
 Duration = Union[float, timedelta]  # a number is in seconds
 TIMEOUT_S_MAX = (2**32 - 1) // 1000
-OPTION_NAMES = {"from_": "start", "to": "end", "backward": "reverse"}  # by C field, whose name is an alias
 
 
 class _Row(NamedTuple):
@@ -77,24 +76,13 @@ def to_bytes(name: str, value: Text) -> bytes:
         return view.tobytes()
 
 
-def spelling(field: str, given: Mapping[str, object]) -> str:
-    """Returns the name under which the caller has passed the option for a C field."""
-    name = OPTION_NAMES.get(field)
-    if name is None or given.get(name) is None:
-        return field
-    if given.get(field) is not None:
-        raise TypeError(f"{field} is an alias of {name}; give only one of them")
-    return name
-
-
 def set_texts(options: object, fields: Iterable[str], given: Mapping[str, Any]) -> None:
     """Sets pointers in a C struct, and their sizes, from the options that are not None."""
-    for field in fields:
-        name = spelling(field, given)
+    for name in fields:
         if given.get(name) is not None:
             text = to_bytes(name, given[name])
-            setattr(options, field, text)
-            setattr(options, field.rstrip("_") + "_size", len(text))
+            setattr(options, name, text)
+            setattr(options, name + "_size", len(text))
 
 
 def to_value(value: Text) -> bytes:

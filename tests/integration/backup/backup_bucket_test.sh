@@ -86,7 +86,7 @@ expect 0 "" "$ctl" export --output "$work/saved"
 
 # ---- a cut upload: the program dies when it has sent one file of several
 
-"$ctl" backup "$to" --whole --rate=8MB/s >"$work/cut.out" 2>&1 &
+"$ctl" backup "$to" --full --rate=8MB/s >"$work/cut.out" 2>&1 &
 process[cut]=$!
 disown
 has_file() { [ "$(find "$objects" -name '*shard-00000.rows' | wc -l)" -eq 3 ]; }

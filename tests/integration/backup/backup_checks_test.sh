@@ -32,7 +32,7 @@ print(*[int(float(line.split()[-1])) for line in server.getresponse().read().dec
 }
 counted() { metric shardkv_scrub_bytes "$1"; }
 holds_nothing() { [ "$(metric shardkv_rocksdb_views "$1")" = 0 ]; }
-back_up() { json "o['rows'] == $rows" "$ctl" backup "$work/backup" --whole --rate=none; }
+back_up() { json "o['rows'] == $rows" "$ctl" backup "$work/backup" --full --rate=none; }
 
 # ---- one replica beside the leader reads its disk, and none keeps a moment
 
@@ -53,7 +53,7 @@ echo "$all bytes were counted, $most of them by replica ${witness:-none}"
 
 rests() { for i in 1 2 3; do metric shardkv_background_rests $i; done | awk '{ all += $1 } END { print all + 0 }'; }
 [ "$(rests)" = 0 ] || fail "$(rests) rests under --rate=none"
-json "o['rows'] == $rows" "$ctl" backup "$work/backup" --whole
+json "o['rows'] == $rows" "$ctl" backup "$work/backup" --full
 [ "$(rests)" -gt 0 ] || fail "no rest at the default rate"
 
 # ---- the other one does when that is silent, and the first again when the other is dead
@@ -64,7 +64,7 @@ kill -CONT "${process[r$witness]}"
 other=$("$ctl" member list 1 --json | python3 -c 'import json, sys
 print([m["id"] for m in json.load(sys.stdin) if not m["leader"] and m["id"] != int(sys.argv[1])][0])' "$witness")
 end "r$other" KILL
-json "o['rows'] == $rows" "$ctl" backup "$work/backup" --whole --rate=none --timeout=40s
+json "o['rows'] == $rows" "$ctl" backup "$work/backup" --full --rate=none --timeout=40s
 
 # ---- a program writes while its rows come back
 

@@ -153,7 +153,7 @@ grep -q "are missing" "$work/follow.log" && fail "the journal has a gap: $(cat "
 cp -r "$work/backup" "$work/pruned"
 expect 2 "requires --keep=N" "$ctl" backup prune "$work/pruned"
 json 'o["removed"] == 0 and o["left"] == 3' "$ctl" backup prune "$work/pruned" --keep=1
-json 'o["parent"] is None and o["written_bytes"] > o["bytes"]' "$ctl" backup "$work/pruned" --whole
+json 'o["parent"] is None and o["written_bytes"] > o["bytes"]' "$ctl" backup "$work/pruned" --full
 json 'o["removed"] == 3 and o["left"] == 1' "$ctl" backup prune "$work/pruned" --keep=1
 expect 0 "is intact" "$ctl" backup verify "$work/pruned"
 json "$only_changes" "$ctl" backup "$work/pruned"

@@ -91,7 +91,7 @@ start_replica g3-1 3 1 "$(at 5)"
 follow
 catch_up
 
-expect 0 "" "$ctl" backup "$work/backup" --whole --rate=none
+expect 0 "" "$ctl" backup "$work/backup" --full --rate=none
 begin_phase # after a second backup
 end_phase
 

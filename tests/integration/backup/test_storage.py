@@ -315,7 +315,7 @@ class Prune(StorageTest):
         times = []
         for i in range(6):
             if i in (2, 4):
-                self.ctl("backup", BUCKET, "--whole")
+                self.ctl("backup", BUCKET, "--full")
             with self.following(BUCKET):
                 times.append(self.put(str(i)))
         self.heal()
@@ -348,7 +348,7 @@ class Prune(StorageTest):
         place = self.work / "backups"
         self.put("0123456789" * 9000)
         self.ctl("backup", place)
-        newest = self.ctl("backup", place, "--whole")["backup"]
+        newest = self.ctl("backup", place, "--full")["backup"]
         path = max((place / newest).glob("*.rows"), key=lambda path: path.stat().st_size)
         content = bytearray(path.read_bytes())
         content[len(content) * 3 // 4] ^= 1
@@ -368,7 +368,7 @@ class Prune(StorageTest):
 
     def test_backup_that_starts_meanwhile_keeps_its_parent(self):
         first = self.ctl("backup", BUCKET)["backup"]
-        self.ctl("backup", BUCKET, "--whole")
+        self.ctl("backup", BUCKET, "--full")
         self.on_request("GET.*rows", lambda serve: s3_server.write(f"prod/{first[:16]}-00000000/shard-00000.rows", b"x") or serve())
         self.fails("changed the backups", "backup", "prune", BUCKET, "--keep=1")
         self.assertEqual(self.ctl("backup", "prune", BUCKET, "--keep=1")["left"], 2)

@@ -229,10 +229,10 @@ def queue() -> None:
         delete(db, rows[:50] + rows[51:])
         group.restart()
         for backward, keys in ((False, rows[50][:500]), (True, rows[50][:499:-1])):
-            list(db.scan(prefix="{q}/", limit=1, backward=backward))
+            list(db.scan(prefix="{q}/", limit=1, reverse=backward))
             before = group.counter("scan_skipped")
             for key in keys:
-                assert [row.key.decode() for row in db.scan(prefix="{q}/", limit=1, backward=backward)] == [key]
+                assert [row.key.decode() for row in db.scan(prefix="{q}/", limit=1, reverse=backward)] == [key]
                 db.delete(key)
             skipped = (group.counter("scan_skipped") - before) / len(keys)
             print(f"{skipped:.0f} entries skipped for each item")

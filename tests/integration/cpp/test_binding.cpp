@@ -268,12 +268,12 @@ static void test_rows(client &db)
     }
     EQUAL(keys_of(db.scan("r:")), "r:a=a r:b=b r:c=c r:d=d ");
     EQUAL(keys_of(db.scan("nothing")), "");
-    EQUAL(thrown([&] { db.scan({{}, {}, {}, {}, "no cursor"}); }), SKV_INVALID);
+    EQUAL(thrown([&] { db.scan({{}, {}, "no cursor"}); }), SKV_INVALID);
 
     shardkv::scan_options options;
-    options.from = "r:b";
-    options.to = "s:";
-    options.backward = true;
+    options.start = "r:b";
+    options.end = "s:";
+    options.reverse = true;
     options.keys_only = true;
     options.limit = 2;
     shardkv::rows page = db.scan(options, 5s);
@@ -453,8 +453,6 @@ static void test_option_names(client &db)
     scan.end = "tx/d";
     scan.reverse = true;
     EQUAL(keys_of(db.scan(scan)), "tx/c=xy tx/b=text ");
-    scan.from = "tx/a";
-    EQUAL(thrown([&] { db.scan(scan); }), SKV_INVALID);
     shardkv::deletion_options range;
     range.start = "tx/b";
     range.end = "tx/c";

@@ -39,7 +39,7 @@ class Delete(ClusterTest):
     def test_scans_take_the_same_bounds(self) -> None:
         for arguments, output in (
             ("ls --start a/1 --end b", "a/1 a/2 a0"),
-            ("ls a/ --from a/1 --reverse", "a/2 a/1"),
+            ("ls a/ --start a/1 --reverse", "a/2 a/1"),
             ("count --hex --end 6130", "4"),
             ("get --start a0 --end= --keys-only --reverse", "true b a0"),
             ("get --from-key a/2 --end b --keys-only", "a/2 a0"),
@@ -48,7 +48,6 @@ class Delete(ClusterTest):
                 self.assertEqual(self.ctl(*arguments.split()).split(), output.split())
         for word, arguments in (
             ("sorts after", "ls --start b --end a --reverse"),
-            ("alias", "ls --end a --to b"),
             ("hexadecimal", "count --hex --start zz"),
             ("no KEY", "get a b --end c"),
             ("mutually exclusive", "get --from-key a --start b"),
@@ -69,7 +68,7 @@ class Delete(ClusterTest):
             ("--unbounded", "--prefix", "a", "--to="),
             ("--end", "--from=a"),
             ("--start", "--to=b"),
-            ("alias", "--start=a", "--from=a0", "--end=b"),
+            ("more than once", "--start=a", "--from=a0", "--end=b"),
             ("more than once", "--from=a", "--from=a0", "--end=b"),
             ("sorts after", "--from=b", "--to=a"),
             ("more than once", "--prefix=a", "--prefix=b"),

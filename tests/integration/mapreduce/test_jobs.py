@@ -288,7 +288,7 @@ class More(Jobs):
         self.write_file("gate.sh", GATE)
         os.chmod(self.path("gate.sh"), 0o755)
         first, second = self.worker(), self.worker()
-        run = self.start("run", "./gate.sh", "--input=in/*.txt", "--output=out", "--parts=4", "--no-second-runners")
+        run = self.start("run", "./gate.sh", "--input=in/*.txt", "--output=out", "--parts=4", "--no-speculative")
         wait_until(lambda: sum(name.startswith("reduce") for name in os.listdir(self.path("files"))) == 2, "both wait in reduce")
         first.kill()
         with open(self.path("files", "go"), "x", encoding="ascii"):
@@ -319,7 +319,7 @@ class More(Jobs):
         self.assertEqual(self.output(), {"files": str(FILES)})
         os.remove(self.path("files", "stuck-0"))
 
-        run = self.start("run", self.application("slow_once"), "--whole-files", "--no-second-runners", "--input=in/*.txt", "--output=next")
+        run = self.start("run", self.application("slow_once"), "--whole-files", "--no-speculative", "--input=in/*.txt", "--output=next")
         wait_until(lambda: os.path.exists(self.path("files", "stuck-0")), "a runner is stuck")
         stuck = json.loads(self.cluster.ctl("get", "{mapreduce}todo/" + self.last_job() + "/map/00000000").stdout)
         process = int(stuck["runners"][0]["worker"].split(":")[1])

@@ -147,7 +147,7 @@ class Bank(Jobs):
         return process
 
     def submit_job(self) -> str:
-        return self.job("run", "./balances.sh", "--input=key:account/", "--output=out", "--parts=4", "--no-second-runners", "--no-wait").strip()
+        return self.job("run", "./balances.sh", "--input=key:account/", "--output=out", "--parts=4", "--no-speculative", "--no-wait").strip()
 
     # ---- results ----
 

@@ -218,11 +218,10 @@ class Backups(BackupsTest):
             cluster[1].set_faults()
             self.create_single(cluster)
             self.put_rows(cluster, cluster[1].address)
-            for mistake in (["relative", *DAILY], [destination], DAILY, [destination, "--every=1d", "--keep-within=30"], ["run"],
+            for mistake in (["relative", *DAILY], [destination], DAILY, [destination, "--every=1d", "--keep-within=30"], ["run"], [],
                             [destination, *DAILY, "--key-file=missing"], [destination, *DAILY, "--keep=3"]):
                 self.assertEqual(cluster.run("backup", "schedule", *mistake).returncode, 2, mistake)
-            cluster.run("backup", "schedule", cwd=cluster.work)
-            Path(cluster.work / "schedule").rename(destination)  # a directory's name, as in version 0.3
+            cluster.ctl("backup", destination)
 
             oldest = backups()[0]
             cluster.ctl("backup", "schedule", destination, "--every=1s", "--keep-within=4s")

@@ -66,18 +66,12 @@ class Blocking(unittest.IsolatedAsyncioTestCase):
         await self.check("a", b"1", 1)
         self.assertEqual(await result(batch.run()), [])
 
-    async def test_range_options_and_their_aliases(self):
+    async def test_range_options(self):
         db = self.db
         await result(db.put_many(zip("abcd", "abcd")))
-        for bounds, direction in (({"start": "b", "end": "d"}, "reverse"), ({"from_": "b", "to": "d"}, "backward")):
-            self.assertEqual((await result(self.next(db.scan(**bounds, **{direction: True})))).key, b"c")
-            self.assertEqual(await result(db.delete_range(**bounds, dry_run=True)), 2)
-            self.assertEqual(await result(db.count(**bounds)), 2)
-        for call in (db.scan, db.count, db.delete_range):
-            for both in ({"start": "a", "from_": "a"}, {"end": "c", "to": "c"}):
-                with self.assertRaisesRegex(TypeError, "alias"):
-                    await result(call(**both))
-        self.assertRaisesRegex(TypeError, "alias", db.scan, reverse=False, backward=True)
+        self.assertEqual((await result(self.next(db.scan(start="b", end="d", reverse=True)))).key, b"c")
+        self.assertEqual(await result(db.delete_range(start="b", end="d", dry_run=True)), 2)
+        self.assertEqual(await result(db.count(start="b", end="d")), 2)
 
     async def test_statistics_batch_size_and_remaining_lock_time(self):
         before, totals = self.db.stats()["commands"], []
@@ -131,7 +125,7 @@ class Blocking(unittest.IsolatedAsyncioTestCase):
         await result(db.put_many([("other", "1"), (b"other", "2")]))
         with self.assertRaises(TypeError):
             await result(db.put_many([("other", "3"), "ab"]))
-        for refused in (lambda: db.delete_prefix(""), db.delete_range, lambda: db.delete_range(prefix="k", to="")):
+        for refused in (lambda: db.delete_prefix(""), db.delete_range, lambda: db.delete_range(prefix="k", end="")):
             with self.assertRaises(ValueError):
                 await result(refused())
         self.assertEqual(await result(db.delete_range("k0000", "k0100")), 100)

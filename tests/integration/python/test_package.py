@@ -360,9 +360,9 @@ class Rows(WithClient):
         def keys(**options: Any) -> list[bytes]:
             return [row.key for row in self.db.scan(**options)]
 
-        self.assertEqual(keys(prefix="row:", backward=True), self.keys[::-1])
-        self.assertEqual(keys(from_="row:00010", to=b"row:00020"), self.keys[10:20])
-        self.assertEqual(keys(prefix="row:", from_="row:02990", limit=5), self.keys[2990:2995])
+        self.assertEqual(keys(prefix="row:", reverse=True), self.keys[::-1])
+        self.assertEqual(keys(start="row:00010", end=b"row:00020"), self.keys[10:20])
+        self.assertEqual(keys(prefix="row:", start="row:02990", limit=5), self.keys[2990:2995])
         self.assertEqual(keys(tag="tag"), [f"{{tag}}:{i}".encode() for i in range(10)])
         self.assertEqual(keys(prefix="none"), [])
         self.assertEqual({row.value for row in self.db.scan(prefix="row:", keys_only=True)}, {b""})

@@ -152,7 +152,7 @@ class Snapshots(unittest.TestCase):
         with in_background(migrate, *(transfer for transfer, _ in tellers)):
             for turn in range(60):
                 acknowledged = {coin: at for _, places in tellers for coin, at in places.items()}
-                rows = self.db.scan(prefix="coin/", consistent=True, backward=turn % 2 == 1)
+                rows = self.db.scan(prefix="coin/", consistent=True, reverse=turn % 2 == 1)
                 seen = sorted(tuple(map(int, row.key.split(b"/")[1:])) for row in rows)
                 self.assertEqual([coin for coin, _ in seen], list(range(coins)))
                 self.assertTrue(all(at >= acknowledged[coin] for coin, at in seen))

@@ -44,7 +44,7 @@ class Blocking(unittest.TestCase):
             tx.require(shardkv.if_version("c", version))
             self.assertEqual(tx.get_many(["b", "d"]), [(b"b", b"", 0), None])
             self.assertEqual(tx.get_many([]), [])
-            self.assertEqual([row.key for row in tx.scan(start="b", to="e", reverse=True, limit=1)], [b"c"])
+            self.assertEqual([row.key for row in tx.scan(start="b", end="e", reverse=True, limit=1)], [b"c"])
             return [(row.key, row.value) for row in tx.scan()]
 
         version, _ = self.db.put_many({"c": "x", "d": "x"})

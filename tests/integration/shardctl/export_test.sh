@@ -106,7 +106,6 @@ expect 6 "cannot & snapshot & group 2 & --per-shard" "$ctl" export --timeout=2s 
 [ ! -e "$work/stalled" ] || fail "an export without a snapshot leaves a file"
 expect 0 "2000 rows" "$ctl" export --timeout=2s --per-shard --confirm=never --output "$work/stalled"
 all_rows "$work/stalled" "from a group that cannot commit"
-expect 2 "mutually exclusive" "$ctl" export --consistent --per-shard
 rm "$work/stall"
 
 echo "== the moment is lost"

@@ -168,7 +168,7 @@ test("a cursor follows the last entry that was consumed, and equals the server's
   }
 });
 
-test('bulk calls, aliases and dry runs', async (t) => {
+test('bulk calls, bounds and dry runs', async (t) => {
   const db = connect(t);
   const keys = numbered('bulk/', 4100); // More than a batch holds.
   const versions = await db.putMany([[keys[0], 'replaced'], ...keys.map((key) => [key, key])], { ttlMs: HOUR_MS });
@@ -176,9 +176,9 @@ test('bulk calls, aliases and dry runs', async (t) => {
   assert.deepEqual(entries.map((entry) => entry?.version), [...versions, undefined]);
   assert.equal(String(entries[0].value), keys[0]);
   assert.ok(await db.ttl(keys[0]) <= HOUR_MS);
-  assert.deepEqual(await collect(db.scan({ from: keys[1], to: keys[3], backward: true })), [keys[2], keys[1]]);
+  assert.deepEqual(await collect(db.scan({ start: keys[1], end: keys[3], reverse: true })), [keys[2], keys[1]]);
   assert.equal(await db.deleteRange({ prefix: 'bulk/', dryRun: true }), 4100);
-  assert.equal(await db.deleteRange({ from: keys[1], to: keys[3] }), 2);
+  assert.equal(await db.deleteRange({ start: keys[1], end: keys[3] }), 2);
   assert.equal(await db.count({ prefix: 'bulk/' }), 4098);
   assert.ok(await db.deleteRange({ prefix: 'bulk/', skipCount: true }) > 0);
   assert.equal(await db.count({ prefix: 'bulk/' }), 0);

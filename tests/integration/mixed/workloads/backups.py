@@ -117,7 +117,7 @@ class Backups(Workload):
         self.newest: str | None = None
 
     def take(self, rng: random.Random) -> Result:
-        return self.ctl("backup", self.place, *(["--whole"] if rng.random() < 0.25 else []))
+        return self.ctl("backup", self.place, *(["--full"] if rng.random() < 0.25 else []))
 
     def new_backup(self) -> bool:
         """Whether the directory has a complete backup that has not been checked yet."""
@@ -154,7 +154,7 @@ class SlowBackups(Backups):
     def take(self, rng: random.Random) -> Result:
         rate = rng.choice([500, 1000, 2000]) if self.round.timed else 2000  # the quick run waits for this backup
         # A backup starts over only after waiting this long for a group that has left and was shut down.
-        return self.ctl("backup", self.place, "--whole", f"--rate={rate}kB/s", "--timeout=20s")
+        return self.ctl("backup", self.place, "--full", f"--rate={rate}kB/s", "--timeout=20s")
 
 
 class InterruptedBackups(Backups):
@@ -165,7 +165,7 @@ class InterruptedBackups(Backups):
     def step(self, rng: random.Random, thread: int) -> bool:
         with self.active():
             began = now()
-            process = self.ctl.start("backup", self.place, "--whole", "--rate=2MB/s")
+            process = self.ctl.start("backup", self.place, "--full", "--rate=2MB/s")
             holds_within(lambda: process.poll() is not None, rng.uniform(0.1, 2.5))
             process.send_signal(rng.choice([signal.SIGINT, signal.SIGTERM, signal.SIGKILL]))
             result = self.ctl.finish(process)

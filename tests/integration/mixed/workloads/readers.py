@@ -35,7 +35,7 @@ class Scans(Workload):
 
     def step(self, rng: random.Random, thread: int) -> bool:
         prefix, backward, began = rng.choice(self.prefixes), rng.random() < 0.3, now()
-        with self.db.scan(prefix=prefix, backward=backward, timeout=10, consistent=self.consistent) as scan:
+        with self.db.scan(prefix=prefix, reverse=backward, timeout=10, consistent=self.consistent) as scan:
             rows = [(row.key.decode(), str(row)) for row in scan]
         expect(rows == sorted(rows, reverse=backward), f"a scan of {prefix} is out of order")
         self.round.check_image(Image(f"{self.name} of {prefix}", unique(rows), began, now(), self.consistent, prefix))
@@ -68,7 +68,7 @@ class Exports(Workload):
 
     def step(self, rng: random.Random, thread: int) -> bool:
         prefix, began = rng.choice(["", bank.PREFIX]), now()
-        result = self.ctl("export", *([f"--prefix={prefix}"] if prefix else []), "--consistent")
+        result = self.ctl("export", *([f"--prefix={prefix}"] if prefix else []))
         if result.code != 0:
             self.round.tolerate("export", result, began)
             return False

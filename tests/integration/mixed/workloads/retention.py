@@ -29,7 +29,7 @@ class EncryptedRetention(PointInTime):
 
     def full_backup(self) -> bool:
         began = now()
-        result = self.ctl("backup", self.place, "--whole")
+        result = self.ctl("backup", self.place, "--full")
         if result.code != 0 and "another backup" not in result.err:  # the follower takes one after a gap
             self.round.tolerate(self.name, result, began)
         return result.code == 0

@@ -66,7 +66,7 @@ class Queue(Workload):
             return False
         self.items = (self.items | added) - removed
         for backward in (False, True):
-            found = [row.key.decode() for row in self.db.scan(prefix=self.queue, limit=3, backward=backward)]
+            found = [row.key.decode() for row in self.db.scan(prefix=self.queue, limit=3, reverse=backward)]
             wanted = [self.key(item) for item in sorted(self.items, reverse=backward)[:3]]
             expect(found == wanted, f"the queue {'ends' if backward else 'starts'} with {found}, not {wanted}")
         return True
