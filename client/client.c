@@ -802,7 +802,7 @@ static void destroy(struct skv_client *client)
     }
     client__watches_free(client);
     router_destroy(client->router);
-    free(client->txn_epochs);
+    ARRAY_DEINIT(&client->txn_epochs);
     pthread_cond_destroy(&client->changed);
     pthread_mutex_destroy(&client->mutex);
     free(client);

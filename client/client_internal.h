@@ -11,6 +11,7 @@
 #ifndef CLIENT_CLIENT_INTERNAL_H
 #define CLIENT_CLIENT_INTERNAL_H
 
+#include "base/containers/array.h"
 #include "base/containers/hash_table.h"
 #include "base/rpc/rpc.h"
 #include "client/callbacks.h"
@@ -61,9 +62,8 @@ struct skv_client {
     struct asked_group *groups; /* of scans */
     struct watch_room *watches; /* watch_internal.h; NULL: there was none yet */
     struct lock_scheduler *locks; /* lock/scheduler.c; NULL: there was no lock yet */
-    /* [shard]: epochs of homes (proto/transaction.h) + 1; 0: not known. NULL: none is */
-    uint64_t *txn_epochs;
-    uint32_t txn_epoch_count;
+    /* [shard]: epochs of homes (proto/transaction.h) + 1; 0: not known. */
+    ARRAY(uint64_t) txn_epochs;
     uint64_t group_txns_resume_ns;  /* until then, group_txn.c uses two-phase commit */
     uint64_t group_txns_throttled;  /* the router's count when it last looked */
     uint64_t ordered_txns_until_ns; /* until then, a transaction's home is its lowest shard */

@@ -3,6 +3,7 @@
 
 #include "base/assert.h"
 #include "base/codec.h"
+#include "base/containers/array.h"
 #include "base/containers/key_merge.h"
 #include "base/crc32c.h"
 #include "base/vfs/fd_read.h"
@@ -142,8 +143,7 @@ struct run {
 };
 
 struct merge {
-    struct run *runs;
-    size_t count, capacity;
+    ARRAY(struct run) runs;
     struct key_merge order;
     struct bytes key; /* the one whose values are given; in the memory of a run */
     bool started;
@@ -162,10 +162,10 @@ void merge_destroy(struct merge *merge)
     if (merge == NULL) {
         return;
     }
-    for (size_t i = 0; i < merge->count; i++) {
-        (void)munmap(merge->runs[i].mapped, merge->runs[i].mapped_size);
+    for (size_t i = 0; i < merge->runs.count; i++) {
+        (void)munmap(merge->runs.items[i].mapped, merge->runs.items[i].mapped_size);
     }
-    free(merge->runs);
+    ARRAY_DEINIT(&merge->runs);
     key_merge_deinit(&merge->order);
     free(merge);
 }
@@ -178,7 +178,7 @@ int merge_add(struct merge *merge, int fd, uint32_t part)
     if (error != 0) {
         return error;
     }
-    struct run run = {.mapped_size = (size_t)extent.to + 1, .cursor.rank = merge->count};
+    struct run run = {.mapped_size = (size_t)extent.to + 1, .cursor.rank = merge->runs.count};
     run.mapped = mmap(NULL, run.mapped_size, PROT_READ, MAP_SHARED, fd, 0);
     if (run.mapped == MAP_FAILED) {
         return ERR_IO;
@@ -186,11 +186,7 @@ int merge_add(struct merge *merge, int fd, uint32_t part)
     run.wanted_sum = extent.sum;
     run.reader = reader_of(bytes_of(run.mapped + extent.from, extent.to - extent.from));
     run.summed = run.reader.at;
-    if (merge->count == merge->capacity) {
-        merge->capacity = merge->capacity == 0 ? 16 : 2 * merge->capacity;
-        merge->runs = mem_realloc(merge->runs, merge->capacity * sizeof(run));
-    }
-    merge->runs[merge->count++] = run;
+    ARRAY_PUSH(&merge->runs, run);
     merge->bytes += reader_left(&run.reader);
     return 0;
 }
@@ -203,8 +199,8 @@ uint64_t merge_bytes(const struct merge *merge)
 uint64_t merge_bytes_read(const struct merge *merge)
 {
     uint64_t left = 0;
-    for (size_t i = 0; i < merge->count; i++) {
-        left += reader_left(&merge->runs[i].reader);
+    for (size_t i = 0; i < merge->runs.count; i++) {
+        left += reader_left(&merge->runs.items[i].reader);
     }
     return merge->bytes - left;
 }
@@ -271,9 +267,9 @@ static void start(struct merge *merge)
 {
     merge->started = true;
     key_merge_init(&merge->order);
-    for (size_t i = 0; i < merge->count; i++) {
-        if (next_key(merge, &merge->runs[i])) {
-            key_merge_add(&merge->order, &merge->runs[i].cursor);
+    for (size_t i = 0; i < merge->runs.count; i++) {
+        if (next_key(merge, &merge->runs.items[i])) {
+            key_merge_add(&merge->order, &merge->runs.items[i].cursor);
         }
     }
 }

@@ -71,19 +71,19 @@ static int by_start(const void *a, const void *b)
 static void settle(struct past *past)
 {
     size_t kept = 0;
-    if (past->count > 1) {
-        qsort(past->changes, past->count, sizeof(struct past_change *), by_key);
+    if (past->changes.count > 1) {
+        qsort(past->changes.items, past->changes.count, sizeof(struct past_change *), by_key);
     }
-    for (size_t i = 0; i < past->count; i++) {
-        struct past_change *change = past->changes[i];
-        const struct past_change *last = kept > 0 ? past->changes[kept - 1] : NULL;
+    for (size_t i = 0; i < past->changes.count; i++) {
+        struct past_change *change = past->changes.items[i];
+        const struct past_change *last = kept > 0 ? past->changes.items[kept - 1] : NULL;
         if (last != NULL && bytes_equal(key_of(last), key_of(change))) {
             free(change);
         } else {
-            past->changes[kept++] = change;
+            past->changes.items[kept++] = change;
         }
     }
-    past->count = kept;
+    past->changes.count = kept;
     past->sorted = kept;
     if (past->deletions.count > 1) {
         qsort(past->deletions.items, past->deletions.count, sizeof(struct past_deletion), by_start);
@@ -162,14 +162,10 @@ bool past__read_value(const struct past *past, const struct past_change *change,
 
 static void add(struct past *past, struct past_change *change)
 {
-    if (past->count == past->capacity && past->count > 2 * past->sorted) {
+    if (past->changes.count == past->changes.capacity && past->changes.count > 2 * past->sorted) {
         settle(past); /* so memory grows with the keys, and not with their changes */
     }
-    if (past->count == past->capacity) {
-        past->capacity = past->capacity == 0 ? 1024 : past->capacity * 2;
-        past->changes = mem_realloc(past->changes, past->capacity * sizeof(*past->changes));
-    }
-    past->changes[past->count++] = change;
+    ARRAY_PUSH(&past->changes, change);
 }
 
 static void add_deletion(struct past *past, const struct journal_item *item)
@@ -212,15 +208,15 @@ static struct past_change *change_create(struct past *past, const struct journal
 
 static void forget(struct past *past)
 {
-    for (size_t i = 0; i < past->count; i++) {
-        free(past->changes[i]);
+    for (size_t i = 0; i < past->changes.count; i++) {
+        free(past->changes.items[i]);
     }
     for (size_t i = 0; i < past->deletions.count; i++) {
         buf_deinit(&past->deletions.items[i].start);
         buf_deinit(&past->deletions.items[i].end);
     }
     past->deletions.count = 0;
-    past->count = 0;
+    past->changes.count = 0;
     past->sorted = 0;
     past->value_bytes = 0;
     past->completed = 0;
@@ -235,7 +231,7 @@ static void forget(struct past *past)
 void past_deinit(struct past *past)
 {
     forget(past);
-    free(past->changes);
+    ARRAY_DEINIT(&past->changes);
     ARRAY_DEINIT(&past->deletions);
     if (past->values > 0) {
         (void)close(past->values);

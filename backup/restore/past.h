@@ -36,10 +36,8 @@ struct past {
     const struct shard_map *map; /* at the last point that was read, or NULL */
     struct saved_policy policy; /* at `at_ms` */
     struct policy_gap policy_gap; /* around `at_ms`, if the policy may have changed in it */
-    size_t count;
-    size_t capacity;
     size_t sorted;                /* so many were left when each key was last looked for twice */
-    struct past_change **changes; /* the newest of each key, by backup_shard and key */
+    ARRAY(struct past_change *) changes;   /* the newest of each key, by backup_shard and key */
     ARRAY(struct past_deletion) deletions; /* by start */
     int values;                   /* -1: none */
     uint64_t value_bytes;

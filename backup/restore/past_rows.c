@@ -12,10 +12,10 @@
 static size_t find_shard(const struct past *past, uint32_t shard)
 {
     size_t low = 0;
-    size_t high = past->count;
+    size_t high = past->changes.count;
     while (low < high) {
         size_t middle = low + (high - low) / 2;
-        if (past->changes[middle]->backup_shard < shard) {
+        if (past->changes.items[middle]->backup_shard < shard) {
             low = middle + 1;
         } else {
             high = middle;
@@ -129,7 +129,7 @@ enum shard_step past_rows_next(struct past_rows *rows, struct shard_row *row)
             return fail_before(rows);
         }
         const struct past_change *change =
-            rows->next < rows->end ? rows->past->changes[rows->next] : NULL;
+            rows->next < rows->end ? rows->past->changes.items[rows->next] : NULL;
         bool before = rows->step == SHARD_FILE_ROW;
         if (change == NULL && !before) {
             return SHARD_FILE_END;

@@ -76,11 +76,11 @@ void router_destroy(struct router *router)
     }
     free_list(&router->held);
     free_list(&router->ended);
-    for (uint32_t i = 0; i < router->group_count; i++) {
-        free_list(&router->groups[i]->queues[ROUTER_WRITES]);
-        free_list(&router->groups[i]->queues[ROUTER_READS]);
-        free_list(&router->groups[i]->queues[ROUTER_STALE_READS]);
-        free(router->groups[i]);
+    for (uint32_t i = 0; i < router->groups.count; i++) {
+        free_list(&router->groups.items[i]->queues[ROUTER_WRITES]);
+        free_list(&router->groups.items[i]->queues[ROUTER_READS]);
+        free_list(&router->groups.items[i]->queues[ROUTER_STALE_READS]);
+        free(router->groups.items[i]);
     }
     while (router->endpoints != NULL) {
         struct endpoint *endpoint = router->endpoints;
@@ -96,7 +96,7 @@ void router_destroy(struct router *router)
     timers_deinit(&router->timers);
     buf_deinit(&router->block);
     free(router->picked);
-    free(router->groups);
+    ARRAY_DEINIT(&router->groups);
     free(router->shards);
     shard_map_unref(router->map);
     config_free(router->base);

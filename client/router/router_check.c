@@ -45,8 +45,8 @@ static void check_list(const struct command_list *list, enum command_state state
 static void check_is_kept(const struct router *router, const struct group *group)
 {
     bool kept = group == NULL;
-    for (uint32_t i = 0; i < router->group_count; i++) {
-        kept = kept || router->groups[i] == group;
+    for (uint32_t i = 0; i < router->groups.count; i++) {
+        kept = kept || router->groups.items[i] == group;
     }
     ASSERT(kept);
 }
@@ -108,9 +108,9 @@ void router_check(const struct router *router)
     struct totals totals = {0};
     check_list(&router->held, COMMAND_HELD, NULL, &totals);
     check_list(&router->ended, COMMAND_ENDED, NULL, NULL);
-    for (uint32_t i = 0; i < router->group_count; i++) {
-        const struct group *group = router->groups[i];
-        ASSERT(i == 0 || router->groups[i - 1]->id < group->id);
+    for (uint32_t i = 0; i < router->groups.count; i++) {
+        const struct group *group = router->groups.items[i];
+        ASSERT(i == 0 || router->groups.items[i - 1]->id < group->id);
         check_list(&group->queues[ROUTER_WRITES], COMMAND_QUEUED, group, &totals);
         check_list(&group->queues[ROUTER_READS], COMMAND_QUEUED, group, &totals);
         check_list(&group->queues[ROUTER_STALE_READS], COMMAND_QUEUED, group, &totals);

@@ -179,8 +179,8 @@ void router__rehome(struct router *router, uint64_t now_ns)
         return;
     }
     router->any_stale = false;
-    for (uint32_t i = 0; i < router->group_count; i++) {
-        struct group *group = router->groups[i];
+    for (uint32_t i = 0; i < router->groups.count; i++) {
+        struct group *group = router->groups.items[i];
         if (group->stale) {
             group->stale = false;
             rehome_queue(router, group, &group->queues[ROUTER_WRITES], now_ns);
@@ -207,9 +207,9 @@ void router__learn_group(struct router *router, uint64_t number, const struct co
 
 static void take_groups(struct router *router, const struct config *config)
 {
-    for (uint32_t i = 0; i < router->group_count; i++) {
+    for (uint32_t i = 0; i < router->groups.count; i++) {
         /* One that a newer route told of stays, whatever this config says. */
-        router->groups[i]->listed = router->groups[i]->number > config->number;
+        router->groups.items[i]->listed = router->groups.items[i]->number > config->number;
     }
     for (uint32_t i = 0; i < config->group_count; i++) {
         router__learn_group(router, config->number, &config->groups[i]);
@@ -240,8 +240,8 @@ static void forget_numbers(struct router *router)
     for (uint32_t i = 0; i < router->shard_count; i++) {
         router->shards[i].number = 0;
     }
-    for (uint32_t i = 0; i < router->group_count; i++) {
-        router->groups[i]->number = 0;
+    for (uint32_t i = 0; i < router->groups.count; i++) {
+        router->groups.items[i]->number = 0;
     }
 }
 
@@ -308,7 +308,7 @@ static void reshard(struct router *router, uint32_t shard_count)
 int router_config(struct router *router, const struct config *config, uint64_t now_ns)
 {
     if (router->map != NULL && config->map->hash_count != router->map->hash_count) {
-        if (router->config_number != 0 || router->group_count != 0) {
+        if (router->config_number != 0 || router->groups.count != 0) {
             return ERR_PROTOCOL;
         }
         reshard(router, config->map->hash_count);

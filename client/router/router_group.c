@@ -29,10 +29,10 @@
 static uint32_t group_place(const struct router *router, uint64_t id)
 {
     uint32_t low = 0;
-    uint32_t high = router->group_count;
+    uint32_t high = (uint32_t)router->groups.count;
     while (low < high) {
         uint32_t middle = low + (high - low) / 2;
-        if (router->groups[middle]->id < id) {
+        if (router->groups.items[middle]->id < id) {
             low = middle + 1;
         } else {
             high = middle;
@@ -44,31 +44,24 @@ static uint32_t group_place(const struct router *router, uint64_t id)
 struct group *router__group_find(struct router *router, uint64_t id)
 {
     uint32_t place = group_place(router, id);
-    return place < router->group_count && router->groups[place]->id == id ? router->groups[place]
-                                                                          : NULL;
+    return place < router->groups.count && router->groups.items[place]->id == id
+               ? router->groups.items[place]
+               : NULL;
 }
 
 struct group *router__group_get(struct router *router, uint64_t id)
 {
     uint32_t place = group_place(router, id);
-    if (place < router->group_count && router->groups[place]->id == id) {
-        return router->groups[place];
+    if (place < router->groups.count && router->groups.items[place]->id == id) {
+        return router->groups.items[place];
     }
-    if (router->group_count == router->group_capacity) {
-        router->group_capacity = router->group_capacity == 0 ? 16 : router->group_capacity * 2;
-        router->groups =
-            mem_realloc(router->groups, router->group_capacity * sizeof(struct group *));
-    }
-    memmove(&router->groups[place + 1], &router->groups[place],
-            (router->group_count - place) * sizeof(struct group *));
     struct group *group = mem_calloc(1, sizeof(*group));
     group->id = id;
     group->timer.kind = TIMER_GROUP;
     group->reads_max = BLOCK_OPERATIONS_MAX;
     group->patience_ns = ROUTER_PATIENCE_MIN_NS;
     group->turn = (uint32_t)rng_below(&router->rng, GROUP_REPLICAS_MAX);
-    router->groups[place] = group;
-    router->group_count++;
+    ARRAY_INSERT(&router->groups, place, group);
     return group;
 }
 
@@ -160,8 +153,8 @@ void router__group_addresses(struct router *router, struct group *group, uint64_
 void router_avoid_host(struct router *router, const char *address)
 {
     const char *colon = strrchr(address, ':');
-    for (uint32_t i = 0; colon != NULL && i < router->group_count; i++) {
-        struct group *group = router->groups[i];
+    for (uint32_t i = 0; colon != NULL && i < router->groups.count; i++) {
+        struct group *group = router->groups.items[i];
         if (group->leader != NULL && strncmp(group->leader->address, address, (size_t)(colon + 1 - address)) == 0) {
             next_in_turn(router, group);
         }
@@ -258,8 +251,8 @@ static struct group *take_ready(struct router *router)
 void router__group_sweep(struct router *router)
 {
     uint32_t kept = 0;
-    for (uint32_t i = 0; i < router->group_count; i++) {
-        router->groups[i]->serves_on = false;
+    for (uint32_t i = 0; i < router->groups.count; i++) {
+        router->groups.items[i]->serves_on = false;
     }
     for (uint32_t i = 0; i < router->shard_count; i++) {
         struct group *const groups[] = {router->shards[i].owner, router->shards[i].source,
@@ -270,19 +263,19 @@ void router__group_sweep(struct router *router)
             }
         }
     }
-    for (uint32_t i = 0; i < router->group_count; i++) {
-        struct group *group = router->groups[i];
+    for (uint32_t i = 0; i < router->groups.count; i++) {
+        struct group *group = router->groups.items[i];
         if (group->listed || group->serves_on || group->ready || group->batch_count > 0 ||
             group->queues[ROUTER_STALE_READS].count > 0 ||
             group->queues[ROUTER_WRITES].count > 0 || group->queues[ROUTER_READS].count > 0) {
-            router->groups[kept++] = group;
+            router->groups.items[kept++] = group;
             continue;
         }
         set_leader(router, group, NULL);
         timers_clear(&router->timers, &group->timer);
         free(group);
     }
-    router->group_count = kept;
+    router->groups.count = kept;
 }
 
 /* ---- batches ---- */

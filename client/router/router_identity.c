@@ -36,8 +36,8 @@ enum config_relation router__relation(const struct router *router, const struct 
 {
     bool comparable = false;
     bool displaced = false;
-    for (uint32_t i = 0; i < router->group_count; i++) {
-        const struct group *group = router->groups[i];
+    for (uint32_t i = 0; i < router->groups.count; i++) {
+        const struct group *group = router->groups.items[i];
         if (group->instance_id == 0) {
             continue;
         }

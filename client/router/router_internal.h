@@ -24,6 +24,7 @@
 #ifndef CLIENT_ROUTER_INTERNAL_H
 #define CLIENT_ROUTER_INTERNAL_H
 
+#include "base/containers/array.h"
 #include "base/rng.h"
 #include "client/router/read_trials.h"
 #include "client/router/router.h"
@@ -238,8 +239,7 @@ struct router {
     struct config *base;         /* a copy of the config, if updates can build on it */
     struct write_window ordered_writes;
     struct shard *shards;
-    struct group **groups; /* by ascending id */
-    uint32_t group_count, group_capacity;
+    ARRAY(struct group *) groups; /* by ascending id */
     struct endpoint *endpoints;
     struct batch *buckets[ROUTER_BATCH_BUCKETS];
     struct group *ready_first, *ready_last; /* may have a block to send */

@@ -24,8 +24,9 @@ static bool may_guess_epoch(const struct skv_client *client, uint32_t shard)
     uint64_t group = router_server_id(client->router, shard);
     uint64_t greatest = 0;
     for (uint32_t i = 0; i < router_map(client->router)->hash_count; i++) {
-        if (client->txn_epochs[i] > greatest && router_server_id(client->router, i) == group) {
-            greatest = client->txn_epochs[i];
+        if (client->txn_epochs.items[i] > greatest &&
+            router_server_id(client->router, i) == group) {
+            greatest = client->txn_epochs.items[i];
         }
     }
     return greatest == 1;
@@ -34,14 +35,10 @@ static bool may_guess_epoch(const struct skv_client *client, uint32_t shard)
 /* Mutex held. */
 static uint64_t *epoch_slot(struct skv_client *client, uint32_t shard)
 {
-    if (shard >= client->txn_epoch_count) {
-        uint32_t count = (uint32_t)max_of(shard + 1, router_shard_count(client->router));
-        client->txn_epochs = mem_realloc(client->txn_epochs, count * sizeof(uint64_t));
-        memset(client->txn_epochs + client->txn_epoch_count, 0,
-               (count - client->txn_epoch_count) * sizeof(uint64_t));
-        client->txn_epoch_count = count;
+    if (shard >= client->txn_epochs.count) {
+        ARRAY_RESIZE(&client->txn_epochs, max_of(shard + 1, router_shard_count(client->router)));
     }
-    return &client->txn_epochs[shard];
+    return &client->txn_epochs.items[shard];
 }
 
 bool homes_epoch(struct skv_client *client, uint32_t shard, uint64_t *epoch)

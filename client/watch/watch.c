@@ -61,7 +61,7 @@ void client__watches_free(struct skv_client *client)
         free(group->addresses);
         free(group);
     }
-    free(room->parts);
+    ARRAY_DEINIT(&room->parts);
     pthread_cond_destroy(&room->idle);
     pthread_mutex_destroy(&room->mutex);
     free(room);

@@ -187,8 +187,7 @@ struct watch_room {
     struct watched_group *groups;
     struct watch_part *waiting;
     LIST_HEAD(, skv_watch) planned;
-    struct watch_part **parts; /* by slot; NULL: free */
-    uint32_t part_capacity;
+    ARRAY(struct watch_part *) parts; /* by slot; NULL: free */
     uint32_t part_count;
     uint32_t free_from;    /* no slot below is free */
     uint64_t next_use;     /* in ids, so that none comes twice */

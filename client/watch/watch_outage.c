@@ -63,8 +63,8 @@ void watch__check_outages(struct watch_room *room, uint64_t now_ns, struct skv_w
         return;
     }
     room->outage_check_ns = 0;
-    for (uint32_t i = 0; i < room->part_capacity; i++) {
-        struct watch_part *part = room->parts[i];
+    for (uint32_t i = 0; i < room->parts.count; i++) {
+        struct watch_part *part = room->parts.items[i];
         if (part == NULL || part->disconnected_ns == 0 || part->in_outage) {
             continue;
         }

@@ -14,18 +14,14 @@
 
 static void take_slot(struct watch_room *room, struct watch_part *part)
 {
-    if (room->part_count == room->part_capacity) {
-        uint32_t capacity = room->part_capacity == 0 ? 64 : room->part_capacity * 2;
-        room->parts = mem_realloc(room->parts, capacity * sizeof(*room->parts));
-        memset(room->parts + room->part_capacity, 0,
-               (capacity - room->part_capacity) * sizeof(*room->parts));
-        room->part_capacity = capacity;
+    if (room->part_count == room->parts.count) {
+        ARRAY_PUSH(&room->parts, NULL);
     }
     uint32_t slot = room->free_from;
-    while (room->parts[slot] != NULL) {
+    while (room->parts.items[slot] != NULL) {
         slot++;
     }
-    room->parts[slot] = part;
+    room->parts.items[slot] = part;
     room->free_from = slot + 1;
     room->part_count++;
     part->slot = slot;
@@ -35,7 +31,7 @@ static struct watch_part *find(const struct watched_group *group, uint64_t id)
 {
     const struct watch_room *room = group->room;
     uint64_t slot = id & ((1u << WATCH_SLOT_BITS) - 1);
-    struct watch_part *part = slot < room->part_capacity ? room->parts[slot] : NULL;
+    struct watch_part *part = slot < room->parts.count ? room->parts.items[slot] : NULL;
     return part != NULL && part->id == id && part->group == group ? part : NULL;
 }
 
@@ -115,7 +111,7 @@ void watch__part_stop(struct watch_part *part, struct skv_watch **ready)
     }
     watch__part_wait(room, part, UINT64_MAX);
     unlink_part(part);
-    room->parts[part->slot] = NULL;
+    room->parts.items[part->slot] = NULL;
     room->free_from = part->slot < room->free_from ? part->slot : room->free_from;
     room->part_count--;
 }

@@ -34,8 +34,8 @@ static uint64_t choose_floor(const struct pass *pass)
             clock_us = max_of(clock_us, entry->manifest.ended_ms * US_PER_MS);
         }
     }
-    for (size_t i = 0; pass->past != NULL && i < pass->past->count; i++) {
-        known = max_of(known, pass->past->changes[i]->number);
+    for (size_t i = 0; pass->past != NULL && i < pass->past->changes.count; i++) {
+        known = max_of(known, pass->past->changes.items[i]->number);
     }
     return version_floor(known, clock_us);
 }

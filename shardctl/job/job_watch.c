@@ -1,4 +1,5 @@
 /* How jobs are: status, logs, and waiting for the end. */
+#include "base/containers/array.h"
 #include "base/terminal/terminal.h"
 #include "shardctl/job/job.h"
 
@@ -137,8 +138,7 @@ static json_t *state_json(const char *id, const struct job_state *state)
 }
 
 struct job_ids {
-    char (*ids)[JOB_ID_BYTES];
-    size_t count, capacity;
+    ARRAY(typeof(char[JOB_ID_BYTES])) list;
 };
 
 static bool note_id(void *context, const struct skv_row *row)
@@ -148,13 +148,9 @@ static bool note_id(void *context, const struct skv_row *row)
     if (row->key_size <= prefix || row->key_size - prefix >= JOB_ID_BYTES) {
         return true;
     }
-    if (ids->count == ids->capacity) {
-        ids->capacity = 2 * ids->capacity + 16;
-        ids->ids = mem_realloc(ids->ids, ids->capacity * sizeof(*ids->ids));
-    }
-    char *id = ids->ids[ids->count++];
-    memcpy(id, (const char *)row->key + prefix, row->key_size - prefix);
-    id[row->key_size - prefix] = '\0';
+    ARRAY_RESIZE(&ids->list, ids->list.count + 1); /* the zeros terminate it */
+    memcpy(ids->list.items[ids->list.count - 1], (const char *)row->key + prefix,
+           row->key_size - prefix);
     return true;
 }
 
@@ -184,10 +180,10 @@ static int list_jobs(struct ctl *ctl, struct skv_client *client)
     struct job_ids ids = {0};
     json_t *list = json_array();
     int code = scan_ids(client, &ids);
-    for (size_t i = 0; i < ids.count && code == SKV_OK; i++) {
+    for (size_t i = 0; i < ids.list.count && code == SKV_OK; i++) {
         struct job_state state;
         char progress[160];
-        code = get_state(client, ids.ids[i], &state);
+        code = get_state(client, ids.list.items[i], &state);
         if (code == SKV_DENIED) { /* another user's job */
             code = SKV_OK;
             continue;
@@ -197,15 +193,15 @@ static int list_jobs(struct ctl *ctl, struct skv_client *client)
         }
         describe_progress(ctl, &state, progress, sizeof(progress));
         if (ctl->json) {
-            (void)json_array_append_new(list, state_json(ids.ids[i], &state));
+            (void)json_array_append_new(list, state_json(ids.list.items[i], &state));
         } else {
-            printf("%s  %s  %s%s%s\n", ids.ids[i],
+            printf("%s  %s  %s%s%s\n", ids.list.items[i],
                    json_string_value(json_object_get(state.job, "name")), state.phase,
                    state.ended ? "" : "  ", state.ended ? "" : progress);
         }
         state_deinit(&state);
     }
-    free(ids.ids);
+    ARRAY_DEINIT(&ids.list);
     if (code != SKV_OK) {
         json_decref(list);
         return job_fail_code(ctl, code, "reading the jobs");

@@ -1,5 +1,6 @@
 /* health: judges the replicas, looks again while something may pass by itself, and says what is
  * left. Thread: main. */
+#include "base/containers/array.h"
 #include "shardctl/node/report.h"
 #include "shardctl/status/advice.h"
 #include "shardctl/status/judge.h"
@@ -14,14 +15,15 @@
 #define SAY_WHY_NS      (200 * NS_PER_MS) /* to hear once more why no controller answers */
 #define HEALTH_PAUSE_NS (100 * NS_PER_MS)
 
+struct goal {
+    uint64_t group_id;
+    uint64_t commit;
+};
+
 /* What each group had committed at the first look, by the word of whoever knew most: a replica that
  * follows gets there, and a leader that does not leads another history. */
 struct goals {
-    struct {
-        uint64_t group_id;
-        uint64_t commit;
-    } * items;
-    size_t count;
+    ARRAY(struct goal) list;
     /* A replica is behind a goal that was set in this round. That proves nothing yet, because the
      * replicas answer at different times. */
     bool needs_another_round;
@@ -62,9 +64,9 @@ static bool is_any_behind(const struct view *view, uint64_t group_id, uint64_t c
 
 static uint64_t goal_of(struct goals *goals, const struct view *view, uint64_t group_id)
 {
-    for (size_t i = 0; i < goals->count; i++) {
-        if (goals->items[i].group_id == group_id) {
-            return goals->items[i].commit;
+    for (size_t i = 0; i < goals->list.count; i++) {
+        if (goals->list.items[i].group_id == group_id) {
+            return goals->list.items[i].commit;
         }
     }
     uint64_t commit = most_committed(view, group_id);
@@ -72,9 +74,7 @@ static uint64_t goal_of(struct goals *goals, const struct view *view, uint64_t g
         return 0; /* a later round sets the goal */
     }
     goals->needs_another_round |= is_any_behind(view, group_id, commit);
-    goals->items = mem_realloc(goals->items, (goals->count + 1) * sizeof(goals->items[0]));
-    goals->items[goals->count].group_id = group_id;
-    goals->items[goals->count++].commit = commit;
+    ARRAY_PUSH(&goals->list, (struct goal){group_id, commit});
     return commit;
 }
 
@@ -143,7 +143,7 @@ static int look_well(struct ctl *ctl, const char *address, uint64_t lag_ns, stru
         view_deinit(view);
         (void)nanosleep(&pause, NULL);
     }
-    free(goals.items);
+    ARRAY_DEINIT(&goals.list);
     return code;
 }
 
