@@ -10,7 +10,7 @@ skv_test_library(test-suite SOURCES suite.c USES test-ports)
 skv_test_library(test-fake-vfs SOURCES fake_vfs*.c USES base)
 skv_test_library(test-fake-store SOURCES fake_store.c USES shardkv test-fake-vfs)
 skv_test_library(test-kv-harness SOURCES kv_fixture.c USES test-fake-store PkgConfig::CMOCKA)
-skv_test_library(test-fake-cluster SOURCES fake_cluster.c USES client test-ports PkgConfig::CMOCKA)
+skv_test_library(test-fake-cluster SOURCES fake_cluster.c USES client cluster-policy test-ports PkgConfig::CMOCKA)
 skv_test_library(test-messages SOURCES message_cases.c USES proto)
 skv_test_library(test-rpc-world SOURCES rpc/world.c USES base-rpc test-ports PkgConfig::CMOCKA)
 

@@ -2,6 +2,7 @@
 #include "support/fake_cluster.h"
 
 #include "base/assert.h"
+#include "cluster/policy/roles.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "proto/row_sum.h"
@@ -118,6 +119,24 @@ static void handle_query(void *context, struct rpc_call *call, struct bytes requ
     }
     config_free(config);
     buf_deinit(&bytes);
+}
+
+/* Authorization is off, and there are no users. */
+static void handle_query_roles(void *context, struct rpc_call *call, struct bytes request,
+                               struct blob *owner)
+{
+    struct roles roles;
+    struct buf packed = {0};
+    struct buf bytes = {0};
+    (void)context, (void)request, (void)owner;
+    roles_init(&roles);
+    roles_encode(&roles, &packed);
+    msg_query_roles_response_encode(&(struct msg_query_roles_response){.roles = buf_view(&packed)},
+                                    &bytes);
+    rpc_call_reply(call, &bytes);
+    buf_deinit(&bytes);
+    buf_deinit(&packed);
+    roles_deinit(&roles);
 }
 
 static void handle_change(void *context, struct rpc_call *call, struct bytes request,
@@ -546,6 +565,8 @@ static void listen_on(struct fake_server *server, const char *address)
            0);
     ASSERT(rpc_server_add_unary(server->server, METHOD_CONTROLLER_MOVE, handle_change, server) ==
            0);
+    ASSERT(rpc_server_add_unary(server->server, METHOD_CONTROLLER_QUERY_ROLES, handle_query_roles,
+                                server) == 0);
     ASSERT(rpc_server_add_unary(server->server, METHOD_KV_SCAN, handle_scan, server) == 0);
     ASSERT(rpc_server_add_unary(server->server, METHOD_KV_HOLD, handle_hold, server) == 0);
     ASSERT(rpc_server_add_unary(server->server, METHOD_KV_SNAPSHOT, handle_snapshot, server) == 0);
