@@ -94,13 +94,12 @@ struct options {
 
 /* As struct skv_scan_options; what is not set is NULL or 0 there. */
 struct scan_options {
-    std::optional<std::string> prefix{}, tag{}, cursor{};
+    std::optional<std::string> prefix{}, start{}, end{}, tag{}, cursor{};
     std::uint64_t limit = 0;
     std::uint64_t bytes_max = 0;
     bool keys_only = false;
-    bool consistent = false;
-    std::optional<std::string> start{}, end{};
     bool reverse = false;
+    bool consistent = false;
 };
 
 using ready_function = void (*)(void *context);

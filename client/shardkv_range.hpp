@@ -11,12 +11,11 @@ namespace shardkv
 
 /* As struct skv_deletion_options. */
 struct deletion_options {
-    std::string prefix{};
+    std::string prefix{}, start{}, end{};
     bool unbounded = false;
     bool dry_run = false;
     std::uint32_t batch_keys = 0;
     milliseconds timeout = default_timeout;
-    std::string start{}, end{};
     bool skip_count = false;
 };
 

@@ -268,7 +268,7 @@ static void test_rows(client &db)
     }
     EQUAL(keys_of(db.scan("r:")), "r:a=a r:b=b r:c=c r:d=d ");
     EQUAL(keys_of(db.scan("nothing")), "");
-    EQUAL(thrown([&] { db.scan({{}, {}, "no cursor"}); }), SKV_INVALID);
+    EQUAL(thrown([&] { db.scan({{}, {}, {}, {}, "no cursor"}); }), SKV_INVALID);
 
     shardkv::scan_options options;
     options.start = "r:b";
