@@ -10,7 +10,6 @@ import signal
 import subprocess
 import sys
 import threading
-import urllib.request
 from collections.abc import Iterable
 
 from jobs import BIN, BUILD, SOURCE, Jobs, main, wait_until
@@ -74,9 +73,7 @@ class Bank(Jobs):
         self.second.start()
 
     def views_of_group_2(self) -> int:
-        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-        with opener.open(f"http://{self.second.metrics}/metrics", timeout=20) as page:
-            return int(re.findall(r"^shardkv_rocksdb_views\S* (\d+)", page.read().decode(), re.MULTILINE)[0])
+        return int(re.findall(r"^shardkv_rocksdb_views\S* (\d+)", self.second.scrape(timeout=20), re.MULTILINE)[0])
 
     def wait_for_unpin(self) -> None:
         wait_until(lambda: self.views_of_group_2() == 0, "group 2 has released its views")

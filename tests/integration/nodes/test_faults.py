@@ -8,21 +8,19 @@ import shutil
 import signal
 import socket
 import subprocess
-import urllib.request
 
 from fixture import NodesTest, main
 
 # isort: split
 from checks import keywords
 from nodes import SOURCE, Machine, Nodes, wait_for
+from servers import read_metrics
 
 METRICS, REDIS, ETCD = 7399, 7398, 7397
 
 
 def scrape(machine: Machine) -> list[str]:
-    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-    with opener.open(f"http://{machine.host}:{METRICS}/metrics", timeout=30) as answer:
-        return str(answer.read().decode()).splitlines()
+    return read_metrics(f"{machine.host}:{METRICS}", timeout=30).splitlines()
 
 
 def texts(cluster: Nodes, kind: str) -> str:

@@ -8,7 +8,6 @@ import secrets
 import signal
 import subprocess
 import tempfile
-import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
 import grpc
@@ -18,6 +17,7 @@ from fixture import NodesTest, main
 from key_value_api import OPTIONS
 from nodes import TIMEOUT, wait_for
 from processes import is_alive
+from servers import read_metrics
 
 
 class Lifecycle(NodesTest):
@@ -231,13 +231,11 @@ class Lifecycle(NodesTest):
 
     def test_MemoryAndMetrics(self):
         with self.cluster() as cluster:
-            url = f"http://{cluster[1].host}:7399/metrics"
             cluster[1].start("--insecure", f"--metrics={cluster[1].host}:7399", f"--listen={cluster[1].host}:7500")
             cluster.ctl_flags = [f"--controllers={cluster[1].host}:7500"]
 
             def budgets():
-                with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, timeout=30) as answer:
-                    lines = answer.read().decode().splitlines()
+                lines = read_metrics(f"{cluster[1].host}:7399", timeout=30).splitlines()
                 return [float(line.split()[-1]) for line in lines if line.startswith("shardkv_memory_budget_bytes{")]
             cluster.settle(1)
             self.assertEqual(budgets(), [736 << 20])  # 192 MiB for the node, and 96 for the controller

@@ -3,15 +3,14 @@ from __future__ import annotations
 
 import shutil
 import subprocess
-import urllib.request
 
 from fixture import NodesTest, main
 from nodes import Machine, wait_for
+from servers import read_metrics
 
 
 def scrape(machine: Machine) -> str:
-    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"http://{machine.host}:7399/metrics", timeout=30) as answer:
-        return answer.read().decode()
+    return read_metrics(f"{machine.host}:7399", timeout=30)
 
 
 def wait_for_samples(machine: Machine, *samples: str) -> None:

@@ -2,7 +2,8 @@
 import contextlib
 import re
 import socket
-import urllib.request
+
+from servers import read_metrics
 
 
 def info(client, *sections):
@@ -15,9 +16,7 @@ def client_list(client, *arguments):
 
 
 def metric(port, name):
-    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-    with opener.open(f"http://127.0.0.1:{port}/metrics", timeout=60) as response:
-        return float(re.search(rf"^{name} (.*)", response.read().decode(), re.MULTILINE)[1])
+    return float(re.search(rf"^{name} (.*)", read_metrics(f"127.0.0.1:{port}"), re.MULTILINE)[1])
 
 
 def exchange(server, data, half_close=False):
