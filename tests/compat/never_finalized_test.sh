@@ -25,8 +25,8 @@ address() { echo "127.0.0.1:$port_prefix$1$2"; } # GROUP ID
 
 run() { # BIN_DIR NAME: ctl, g1 or g2 for a stored replica, or g1-ID for an added one
     case $2 in
-    ctl) start ctl "$1/shardctrler" --id 1 --peers "1=$(address 0 1)" --shards 16 --segment-size=64KiB ;;
-    g?) start "$2" "$1/shardkv" --group "${2#g}" --id 1 --peers "1=$(address "${2#g}" 1)" --segment-size=64KiB ;;
+    ctl) bin=$1 start_server ctl 0 1 "$(address 0 1)" --shards 16 --segment-size=64KiB ;;
+    g?) bin=$1 start_server "$2" "${2#g}" 1 "$(address "${2#g}" 1)" --segment-size=64KiB ;;
     *) start "$2" "$1/shardkv" --group 1 --id "${2#g1-}" --listen "$(address 1 "${2#g1-}")" --segment-size=64KiB ;;
     esac
 }
