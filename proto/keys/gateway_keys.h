@@ -22,7 +22,7 @@
 
 /* These numbers are part of the wire format: see BatchRequest.writer. */
 enum writer {
-    /* Programs before 0.5, and Kv's unary methods. It may be a gateway, so it is refused only from
+    /* Programs before 0.5, and Kv's unary methods. What may be a gateway of 0.4.0 is refused only from
      * NODE_LEVEL_V0_5 on. */
     WRITER_UNDECLARED = 0,
     WRITER_APPLICATION = 1,

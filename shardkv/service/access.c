@@ -200,18 +200,19 @@ static void count_refused(struct kv_service *service, struct bytes block,
     }
 }
 
-bool service__may_be_gateway(const struct kv_service *service, enum writer writer)
+bool service__may_be_gateway(const struct kv_service *service, enum writer writer,
+                             uint64_t map_version)
 {
-    return writer == WRITER_GATEWAY ||
-           (writer == WRITER_UNDECLARED && service__check_level(service, NODE_LEVEL_V0_5) != 0);
+    return writer == WRITER_GATEWAY || (writer == WRITER_UNDECLARED && map_version != 0 &&
+                                        service__check_level(service, NODE_LEVEL_V0_5) != 0);
 }
 
 unsigned service__write_checks(const struct kv_service *service, enum writer writer,
-                               struct bytes block)
+                               uint64_t map_version, struct bytes block)
 {
     unsigned checks = CHECK_PERMISSIONS | CHECK_WRITES | CHECK_QUOTAS;
     if (writer != WRITER_GATEWAY && gateway_rows_of_block(block) != NULL &&
-        !service__may_be_gateway(service, writer)) {
+        !service__may_be_gateway(service, writer, map_version)) {
         checks |= CHECK_GATEWAY_ROWS | (writer == WRITER_UNDECLARED ? CHECK_UNDECLARED : 0u);
     }
     return checks;

@@ -130,8 +130,9 @@ static int check_writer(const struct fill *fill, char text[RPC_ERROR_TEXT_BYTES_
 {
     enum writer writer = fill->request.writer;
     const struct gateway_keys *reserved =
-        service__may_be_gateway(fill->service, writer) ? NULL
-                                                       : gateway_rows_of_fill(fill->request.rows);
+        service__may_be_gateway(fill->service, writer, fill->request.header.map_version)
+            ? NULL
+            : gateway_rows_of_fill(fill->request.rows);
     if (reserved == NULL) {
         return 0;
     }

@@ -355,7 +355,8 @@ static bool check_write(struct admission_request *request)
     call->write_epoch = service__write_epoch(call->stream->service);
     quota_gate_begin_write(service->quotas, &call->quota_ticket);
     service__set_user(service, call->caller, &call->block, &call->owner);
-    if (!filter(call, service__write_checks(service, call->writer, call->block))) {
+    unsigned checks = service__write_checks(service, call->writer, call->map_version, call->block);
+    if (!filter(call, checks)) {
         return false;
     }
     request->payload = call->block;

@@ -143,11 +143,13 @@ enum {
     CHECK_GATEWAY_ROWS = 8,
     CHECK_UNDECLARED = 16, /* with the former: the writer is WRITER_UNDECLARED */
 };
-/* Whether `writer` may write the gateways' rows in this group. It is slow for WRITER_UNDECLARED. */
-bool service__may_be_gateway(const struct kv_service *service, enum writer writer);
+/* Whether `writer` may write the gateways' rows in this group. A gateway of 0.4.0 is undeclared, and
+ * differs from earlier ones by sending its `map_version`. It is slow for WRITER_UNDECLARED. */
+bool service__may_be_gateway(const struct kv_service *service, enum writer writer,
+                             uint64_t map_version);
 /* The checks for a block of writes. */
 unsigned service__write_checks(const struct kv_service *service, enum writer writer,
-                               struct bytes block);
+                               uint64_t map_version, struct bytes block);
 /* Checks and counts the only operation of a unary call. Error 0: it is admitted. */
 struct quota_refusal service__refuse_one(struct kv_service *service, struct rpc_call *call,
                                          unsigned checks, struct bytes block,

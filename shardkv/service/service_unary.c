@@ -141,7 +141,7 @@ static bool check(struct admission_request *request)
                       &unary->block);
     request->owner = unary->block;
     return passes(unary,
-                  service__write_checks(unary->service, WRITER_UNDECLARED, request->payload));
+                  service__write_checks(unary->service, WRITER_UNDECLARED, 0, request->payload));
 }
 
 static bool may_continue(void *context)

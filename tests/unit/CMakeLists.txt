@@ -176,6 +176,7 @@ target_link_options(test_grants PRIVATE -Wl,--wrap=clock_system,--wrap=rpc_strea
     -Wl,--wrap=rpc_stream_user,--wrap=rpc_stream_rest,--wrap=rpc_stream_finish,--wrap=rpc_stream_send
     -Wl,--wrap=rpc_stream_caller,--wrap=auth_account)
 target_link_options(test_health PRIVATE -Wl,--wrap=node_status)
+target_link_options(test_gateway_writers PRIVATE -Wl,--wrap=node_members_level)
 target_link_options(test_redis_credentials PRIVATE
     -Wl,--wrap=gateway_options,--wrap=client_check_login,--wrap=gateway_open_client,--wrap=skv_get,--wrap=skv_close)
 target_link_options(test_redis_login PRIVATE
