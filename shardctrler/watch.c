@@ -30,7 +30,7 @@ struct watcher {
     bool with_roles;
     bool with_updates;
     struct msg_known_config known; /* only `with_updates` */
-    enum roles_reader reader;
+    uint32_t reader; /* enum roles_reader, or that of a later version */
     uint64_t next_number;
     uint64_t roles_version; /* sent */
     /* The first change also travels as all rules. If the controllers' disks were reverted, a peer may
@@ -374,7 +374,7 @@ static bool watch_message(void *context, struct rpc_stream *stream, struct bytes
         watcher->with_updates = request.with_updates;
         watcher->known = request.with_updates ? request.known : (struct msg_known_config){0};
         watcher->with_roles = request.with_roles;
-        watcher->reader = roles_reader_of_request(message);
+        watcher->reader = request.roles_reader;
         watcher->caller = hub->auth != NULL ? rpc_stream_caller(stream) : NULL;
         watcher->next_number = request.from_number;
         advance(hub, watcher);

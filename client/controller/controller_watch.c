@@ -225,11 +225,10 @@ static void open_stream(struct controller_client *client)
     }
     struct buf message;
     buf_init(&message);
-    msg_watch_request_encode(&request, &message);
     if (request.with_roles) {
-        roles_reader_append(&message,
-                            watch->wants_deltas ? ROLES_READER_DELTAS : ROLES_READER_LARGE);
+        request.roles_reader = watch->wants_deltas ? ROLES_READER_DELTAS : ROLES_READER_LARGE;
     }
+    msg_watch_request_encode(&request, &message);
     if (rpc_stream_send(watch->stream, &message) != 0) {
         rpc_stream_cancel(watch->stream); /* stream_closed opens the next */
     }

@@ -4,63 +4,6 @@
 #include <stdio.h>
 #include <string.h>
 
-enum { WIRE_VARINT = 0, WIRE_FIXED64 = 1, WIRE_SIZED = 2, WIRE_FIXED32 = 5, WIRE_TYPE_BITS = 3 };
-enum {
-    TAG_READER = 38 << WIRE_TYPE_BITS | WIRE_VARINT,
-    TAG_USER = 22 << WIRE_TYPE_BITS | WIRE_SIZED,
-    TAG_ROLE = 23 << WIRE_TYPE_BITS | WIRE_SIZED,
-};
-
-struct field {
-    uint64_t number;
-    struct bytes bytes;
-};
-
-static bool find_field(struct bytes request, uint64_t wanted, struct field *out)
-{
-    struct reader reader = reader_of(request);
-    while (!reader.failed && reader_left(&reader) > 0) {
-        uint64_t tag = get_varint(&reader);
-        *out = (struct field){0};
-        switch (tag & ((1U << WIRE_TYPE_BITS) - 1)) {
-        case WIRE_VARINT:
-            out->number = get_varint(&reader);
-            break;
-        case WIRE_FIXED64:
-            out->number = get_u64(&reader);
-            break;
-        case WIRE_FIXED32:
-            out->number = get_u32(&reader);
-            break;
-        case WIRE_SIZED:
-            out->bytes = get_sized(&reader, request.size);
-            break;
-        default:
-            return false;
-        }
-        if (tag == wanted) {
-            return !reader.failed;
-        }
-    }
-    return false;
-}
-
-void roles_reader_append(struct buf *request, enum roles_reader reader)
-{
-    put_varint(request, TAG_READER);
-    put_varint(request, reader);
-}
-
-enum roles_reader roles_reader_of_request(struct bytes request)
-{
-    struct field field;
-    if (!find_field(request, TAG_READER, &field)) {
-        return ROLES_READER_V0_4;
-    }
-    return field.number < ROLES_READER_DELTAS ? (enum roles_reader)field.number
-                                              : ROLES_READER_DELTAS;
-}
-
 struct roles_filter roles_filter_of(const char *user, const char *role)
 {
     struct roles_filter filter;
@@ -69,30 +12,23 @@ struct roles_filter roles_filter_of(const char *user, const char *role)
     return filter;
 }
 
-void roles_filter_append(struct buf *request, const struct roles_filter *filter)
+void roles_filter_to_request(const struct roles_filter *filter,
+                             struct msg_query_roles_request *request)
 {
-    put_varint(request, TAG_USER);
-    put_sized(request, bytes_of_string(filter->user));
-    put_varint(request, TAG_ROLE);
-    put_sized(request, bytes_of_string(filter->role));
+    request->has_user = request->has_role = true;
+    request->user = bytes_of_string(filter->user);
+    request->role = bytes_of_string(filter->role);
 }
 
-static bool find_name(struct bytes request, uint64_t tag, char out[ROLES_NAME_BYTES_MAX])
+bool roles_filter_of_request(const struct msg_query_roles_request *request,
+                             struct roles_filter *out)
 {
-    struct field field;
-    bool found = find_field(request, tag, &field);
-    memset(out, 0, ROLES_NAME_BYTES_MAX);
-    if (found && field.bytes.size > 0 && field.bytes.size < ROLES_NAME_BYTES_MAX) {
-        memcpy(out, field.bytes.data, field.bytes.size);
-    }
-    return found;
-}
-
-bool roles_filter_of_request(struct bytes request, struct roles_filter *out)
-{
-    bool has_user = find_name(request, TAG_USER, out->user);
-    bool has_role = find_name(request, TAG_ROLE, out->role);
-    return has_user || has_role;
+    *out = (struct roles_filter){};
+    memcpy(out->user, request->user.size > 0 ? request->user.data : (const uint8_t *)"",
+           request->user.size);
+    memcpy(out->role, request->role.size > 0 ? request->role.data : (const uint8_t *)"",
+           request->role.size);
+    return request->has_user || request->has_role;
 }
 
 void roles_update_encode(const struct roles_update *update, struct buf *out)

@@ -1,8 +1,5 @@
 /* Requests for a part of the access rules, and updates of the rules. Pure.
  *
- * The request fields are appended to an encoded message. Controllers before 0.5.0 skip them, and
- * send all rules.
- *
  * An *update* is u8 kind, varint version (after it), sized body. The body of ROLES_UPDATE_FULL is
  * roles_encode's bytes, and that of ROLES_UPDATE_DELTA is in cluster/policy/roles/delta.h. No kind
  * is a `roles_format`, so the first byte distinguishes a list of updates from encoded rules. */
@@ -10,27 +7,28 @@
 #define PROTO_ROLES_WIRE_H
 
 #include "base/codec.h"
-#include "proto/access.h"
+#include "proto/generated/shardkv.h"
 
-/* What the sender of a WatchRequest can decode (field 38). Each includes the ones before it. */
+/* WatchRequest.roles_reader. Each includes the ones before it. */
 enum roles_reader {
     ROLES_READER_V0_4 = 0,
     ROLES_READER_LARGE = 1,  /* rules beyond the limits of 0.4.0 */
     ROLES_READER_DELTAS = 2, /* a list of deltas in place of the rules */
 };
-void roles_reader_append(struct buf *request, enum roles_reader reader);
-enum roles_reader roles_reader_of_request(struct bytes request);
 
-/* Of a QueryRolesRequest (fields 22 and 23): see roles_excerpt. "" selects none. */
+/* Of a QueryRolesRequest: see roles_excerpt. "" selects none. */
 struct roles_filter {
     char user[ROLES_NAME_BYTES_MAX];
     char role[ROLES_NAME_BYTES_MAX];
 };
 /* Cuts names that are too long for any user or role. */
 struct roles_filter roles_filter_of(const char *user, const char *role);
-void roles_filter_append(struct buf *request, const struct roles_filter *filter);
+/* The request borrows from the filter. */
+void roles_filter_to_request(const struct roles_filter *filter,
+                             struct msg_query_roles_request *request);
 /* False: the request has none, and asks for all rules. */
-bool roles_filter_of_request(struct bytes request, struct roles_filter *out);
+bool roles_filter_of_request(const struct msg_query_roles_request *request,
+                             struct roles_filter *out);
 
 enum roles_update_kind { ROLES_UPDATE_FULL = 0x80, ROLES_UPDATE_DELTA = 0x81 };
 struct roles_update {

@@ -46,10 +46,10 @@ static int fetch_roles(struct ctl *ctl, const struct roles_filter *filter, struc
     struct buf bytes = {0};
     struct buf reply = {0};
     char text[RPC_ERROR_TEXT_BYTES_MAX];
-    msg_query_roles_request_encode(&request, &bytes);
     if (filter != NULL) {
-        roles_filter_append(&bytes, filter);
+        roles_filter_to_request(filter, &request);
     }
+    msg_query_roles_request_encode(&request, &bytes);
     int error = ctl_call(ctl, METHOD_CONTROLLER_QUERY_ROLES, &bytes, &reply, text, sizeof(text));
     if (error == 0) {
         error = msg_query_roles_response_decode(buf_view(&reply), &response);

@@ -248,7 +248,7 @@ void handlers__handle_query_roles(void *context, struct rpc_call *call, struct b
     if (error == 0) {
         struct query_call *query = mem_calloc(1, sizeof(*query));
         *query = (struct query_call){.service = service, .call = call};
-        query->has_filter = roles_filter_of_request(request, &query->filter);
+        query->has_filter = roles_filter_of_request(&message, &query->filter);
         error = node_read(service->node, roles_serve, query);
         if (error == 0) {
             return;

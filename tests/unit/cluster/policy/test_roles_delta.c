@@ -197,9 +197,12 @@ static void test_excerpt_has_only_the_named_entries(void **state)
     }
     struct buf request = {0};
     struct roles_filter filter = roles_filter_of("ann", "ann");
-    assert_false(roles_filter_of_request(buf_view(&request), &(struct roles_filter){0}));
-    roles_filter_append(&request, &filter);
-    assert_true(roles_filter_of_request(buf_view(&request), &filter));
+    struct msg_query_roles_request message = {};
+    assert_false(roles_filter_of_request(&message, &(struct roles_filter){0}));
+    roles_filter_to_request(&filter, &message);
+    msg_query_roles_request_encode(&message, &request);
+    assert_int_equal(msg_query_roles_request_decode(buf_view(&request), &message), 0);
+    assert_true(roles_filter_of_request(&message, &filter));
     roles_excerpt(&roles, &filter, &excerpt);
     assert_int_equal(excerpt.version, roles.version);
     assert_int_equal(excerpt.user_count, 2);
