@@ -14,7 +14,7 @@ enum { REPLICAS = 3, GROUP = 7, INSTANCE = 0xf00d };
 
 struct replica {
     struct world world;
-    struct gate asked; /* its lock also guards the rest */
+    struct gate asked; /* counts the held calls; its lock also guards the rest */
     struct msg_status_response status;
     int error;             /* with which it fails the calls */
     bool holds;            /* it does not answer */
@@ -51,17 +51,21 @@ static void handle_status(void *context, struct rpc_call *call, struct bytes req
 {
     (void)owner;
     struct replica *replica = context;
+    bool is_held = false;
     WITH(replica)
     {
         (void)!msg_status_request_decode(request, &replica->request);
         replica->instance_id = instance_id_of_request(request);
-        if (replica->holds) {
+        is_held = replica->holds;
+        if (is_held) {
             replica->held = call;
         } else {
             answer(replica, call);
         }
     }
-    gate_pass(&replica->asked);
+    if (is_held) {
+        gate_pass(&replica->asked);
+    }
 }
 
 static void hold(struct replica *replica)
