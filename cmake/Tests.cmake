@@ -129,6 +129,8 @@ function(skv_test name tier)
     endif()
     # A client without addresses then fails, and reaches neither the developer's cluster nor the default address.
     list(APPEND T_ENV SHARDKV_PROFILE=/nonexistent)
+    # A process that sends JSON against proto/control.proto aborts. Fixtures remove the variables that begin with SHARDKV_.
+    list(APPEND T_ENV SKV_CHECK_SENT_JSON=1)
     # The thread sanitizer cannot see the locks inside gRPC and RocksDB, so it checks only our own accesses.
     list(APPEND T_ENV SHARDKV_BIN_DIR=${bin} SHARDKV_SOURCE_DIR=${PROJECT_SOURCE_DIR} TSAN_OPTIONS=ignore_noninstrumented_modules=1)
     if(SHARDKV_SANITIZE STREQUAL "address" AND name MATCHES "${unsanitized_pattern}")

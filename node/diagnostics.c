@@ -97,7 +97,8 @@ static void reply_text(struct rpc_call *call, int error, struct buf *text)
     for (size_t i = 0; i < text->size; i++) {
         text->data[i] = text->data[i] == 0 || text->data[i] > '~' ? '?' : text->data[i];
     }
-    json_reply(call, &(struct json_reply){.error = error,
+    json_reply(call, &(struct json_reply){.method = METHOD_NODE_DIAGNOSTICS,
+                                          .error = error,
                                           .body = json_pack("{s:o}", "text", json_of_buf(text))});
     buf_deinit(text);
 }
@@ -193,17 +194,17 @@ static void handle_diagnostics(void *context, struct rpc_call *call, struct byte
                                struct blob *owner)
 {
     (void)owner;
-    struct msg_json_request message;
-    json_t *body = NULL;
-    int error = json_request_parse(request, &message, &body);
+    struct json_request parsed = {.method = METHOD_NODE_DIAGNOSTICS};
+    int error = json_request_parse(request, &parsed);
+    const char *file = json_text(parsed.body, "file");
     if (error != 0) {
-        json_reply(call, &(struct json_reply){.error = error});
-    } else if (json_text(body, "file")[0] == '\0') {
-        json_reply(call, &(struct json_reply){.body = describe(context)});
+        json_reply(call, &(struct json_reply){.error = error, .text = parsed.text});
+    } else if (file[0] == '\0') {
+        json_reply(call, &(struct json_reply){.method = parsed.method, .body = describe(context)});
     } else {
-        serve_file(context, call, json_text(body, "file"));
+        serve_file(context, call, file);
     }
-    json_decref(body);
+    json_decref(parsed.body);
 }
 
 int diagnostics_create(struct agent *agent, struct rpc_server *server, struct diagnostics **out)

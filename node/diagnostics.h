@@ -1,9 +1,4 @@
 /* Node.Diagnostics: this machine's part of a support bundle. It needs no controllers.
- *
- *   {}               the node's address, cluster, version, problem, settings and replicas, the other
- *                    `nodes` that it knows, and the names of its `files`
- *   {"file": NAME}   the `text` of one of those: a log, a child's settings, or metrics
- *
  * The description and the logs come from memory, so they are available when the disk hangs. */
 #ifndef AGENT_DIAGNOSTICS_H
 #define AGENT_DIAGNOSTICS_H

@@ -41,16 +41,12 @@ static void remember_searcher(struct agent *agent, const char *text)
     pthread_mutex_unlock(&agent->mutex);
 }
 
-void discovery_answer(struct agent *agent, struct bytes request, json_t *answer)
+void discovery_answer(struct agent *agent, const json_t *request, json_t *answer)
 {
-    struct msg_json_request message;
-    json_t *body = NULL;
-    if (json_request_parse(request, &message, &body) != 0 || !json_flag(body, "search")) {
-        json_decref(body);
+    if (!json_flag(request, "search")) {
         return;
     }
-    remember_searcher(agent, json_text(body, "from"));
-    json_decref(body);
+    remember_searcher(agent, json_text(request, "from"));
     json_t *searchers = json_array();
     pthread_mutex_lock(&agent->mutex);
     for (size_t i = 0; i < PROBE_SEARCHERS && i < agent->searcher_count; i++) {

@@ -26,6 +26,6 @@ void discovery_run(struct agent *agent, struct discovery *out);
 /* After each heartbeat. Searches from time to time while the controllers do not answer. */
 void discovery_tend(struct agent *agent);
 /* Completes the answer to a Node.Probe, if that comes from a search. Any thread. */
-void discovery_answer(struct agent *agent, struct bytes request, json_t *answer);
+void discovery_answer(struct agent *agent, const json_t *request, json_t *answer);
 
 #endif

@@ -41,6 +41,12 @@ static void handle_probe(void *context, struct rpc_call *call, struct bytes requ
 {
     (void)owner;
     struct agent *agent = context;
+    struct json_request parsed = {.method = METHOD_NODE_PROBE};
+    /* A request without an object is a plain probe. */
+    if (json_request_parse(request, &parsed) == ERR_INVALID) {
+        refuse(call, ERR_INVALID, parsed.text);
+        return;
+    }
     json_t *nonces = json_array();
     pthread_mutex_lock(&agent->mutex);
     for (size_t i = 0; i < PROBE_NONCES && i < agent->heartbeat_count; i++) {
@@ -55,8 +61,9 @@ static void handle_probe(void *context, struct rpc_call *call, struct bytes requ
                                   json_integer((json_int_t)agent->settings.memory_bytes));
     }
     pthread_mutex_unlock(&agent->mutex);
-    discovery_answer(agent, request, body);
-    json_reply(call, &(struct json_reply){.body = body});
+    discovery_answer(agent, parsed.body, body);
+    json_decref(parsed.body);
+    json_reply(call, &(struct json_reply){.method = METHOD_NODE_PROBE, .body = body});
 }
 
 /* ---- forwarding to the controllers ---- */
@@ -191,12 +198,12 @@ static void handle_init(void *context, struct rpc_call *call, struct bytes reque
         refuse(call, has_contact ? 0 : ERR_BUSY, "the node is waiting for the controllers");
         return;
     }
-    struct msg_json_request message;
-    json_t *body = NULL;
-    int error = json_request_parse(request, &message, &body);
-    const char *problem = error != 0 ? err_text(error) : check_init(agent, &message, body, &error);
-    json_t *init = problem == NULL ? accept_init(body, rpc_call_caller(call)) : NULL;
-    json_decref(body);
+    struct json_request parsed = {.method = METHOD_NODE_INIT};
+    int error = json_request_parse(request, &parsed);
+    const char *problem =
+        error != 0 ? parsed.text : check_init(agent, &parsed.message, parsed.body, &error);
+    json_t *init = problem == NULL ? accept_init(parsed.body, rpc_call_caller(call)) : NULL;
+    json_decref(parsed.body);
     if (init == NULL) {
         refuse(call, error,
                problem != NULL ? problem

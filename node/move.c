@@ -100,7 +100,6 @@ static void encode_request(const struct move *move, struct buf *out)
 {
     struct agent *agent = move->agent;
     char host[ADDRESS_BYTES_MAX];
-    struct buf json = {0};
     json_t *body = agent__describe(agent);
     uint64_t running_ms = (clock_now_ns(clock_system()) - move->began_ns) / NS_PER_MS;
     (void)json_object_set(body, "moved_from", json_object_get(agent->state, "moved_from"));
@@ -110,23 +109,20 @@ static void encode_request(const struct move *move, struct buf *out)
     if (agent->security == AGENT_BUILTIN_CA && strcmp(certificate.host, host) != 0) {
         (void)json_object_set_new(body, "public_key", agent__public_key(agent));
     }
-    json_append(body, &json);
-    msg_json_request_encode(&(struct msg_json_request){.json = buf_view(&json)}, out);
+    json_request_encode(METHOD_CONTROLLER_HEARTBEAT, body, out);
     json_decref(body);
-    buf_deinit(&json);
 }
 
 /* ERR_BUSY: the node has received its certificate, and must repeat the request with it. */
-static int take_response(struct move *move, const struct msg_json_response *response)
+static int take_response(struct move *move, struct bytes bytes)
 {
-    (void)snprintf(move->text, sizeof(move->text), "%s", response->header.message);
-    (void)snprintf(move->leader, sizeof(move->leader), "%s", response->header.route.leader_address);
-    if (response->header.error != 0) {
-        return response->header.error;
-    }
-    json_t *reply = json_loadb((const char *)response->json.data, response->json.size, 0, NULL);
-    int error = json_flag(reply, "is_copy") ? ERR_CANCELED : reply == NULL ? ERR_PROTOCOL : 0;
-    if (error == ERR_CANCELED) {
+    struct msg_json_response response;
+    json_t *reply = NULL;
+    int error = json_response_parse(METHOD_CONTROLLER_HEARTBEAT, bytes, &response, &reply);
+    (void)snprintf(move->text, sizeof(move->text), "%s", response.header.message);
+    (void)snprintf(move->leader, sizeof(move->leader), "%s", response.header.route.leader_address);
+    if (json_flag(reply, "is_copy")) {
+        error = ERR_CANCELED;
         stop_as_copy(move->agent);
     } else if (json_text(reply, "certificate")[0] != '\0' && json_text(reply, "ca")[0] != '\0') {
         error = agent__save_certificate(move->agent, reply);
@@ -151,13 +147,11 @@ static int request_move(struct move *move, const char *target)
     do {
         struct buf request = {0};
         struct buf reply = {0};
-        struct msg_json_response response = {0};
         encode_request(move, &request);
         error = rpc_call_wait(channel, METHOD_CONTROLLER_HEARTBEAT, &request,
                               clock_now_ns(clock_system()) + CALL_NS, &reply, move->text,
                               sizeof(move->text));
-        error = error != 0 ? error : msg_json_response_decode(buf_view(&reply), &response);
-        error = error != 0 ? error : take_response(move, &response);
+        error = error != 0 ? error : take_response(move, buf_view(&reply));
         buf_deinit(&request);
         buf_deinit(&reply);
     } while (error == ERR_BUSY && ++attempts < BUSY_ATTEMPTS_MAX &&

@@ -3,15 +3,8 @@
  *
  *     controller leader  <-- heartbeats -->  node  <-- SOCK_SEQPACKET -->  runner
  *
- * All messages are JSON objects:
- *
- *     schedule  destination, endpoint, every_ms, retention_ms, rate, and secret_key, which has
- *               `encryption` (hexadecimal) and `environment` (the AWS variables)
- *     progress  marker, last_backup_at_ms, restorable_at_ms, verified_at_ms, verify_error, error
- *     grant     epoch, cluster_uid, now_ms, schedule, progress, token, and ca_crc of the CAs that a
- *               backup would save. The node adds sent_ns and received_ns, the monotonic times of
- *               its heartbeat, and memory_bytes, the runner's budget
- *     status    progress; and `failure` if the runner is about to exit
+ * All messages are JSON objects of proto/control.proto. The runner receives a BackupGrant, and
+ * sends a BackupStatus.
  *
  * The *marker* is a file that the first runner of a schedule creates. A machine that does not find
  * it has another directory under the destination's name. */

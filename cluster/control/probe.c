@@ -29,13 +29,8 @@ static void read_search_answer(struct probe *probe, const json_t *body)
     }
 }
 
-static int read_answer(struct probe *probe, struct bytes reply)
+static int read_answer(struct probe *probe, const json_t *body)
 {
-    struct msg_json_response response = {0};
-    if (msg_json_response_decode(reply, &response) != 0 || response.json.size == 0) {
-        return ERR_PROTOCOL;
-    }
-    json_t *body = json_loadb((const char *)response.json.data, response.json.size, 0, NULL);
     probe->is_member = json_flag(body, "member");
     probe->cores = (uint16_t)json_uint(body, "cores");
     probe->memory_bytes = json_uint(body, "memory_bytes");
@@ -49,16 +44,22 @@ static int read_answer(struct probe *probe, struct bytes reply)
     error = error != 0
                 ? error
                 : topology_parse_address(bytes_of_string(json_text(body, "seed")), probe->seed);
-    json_decref(body);
     return error != 0 ? ERR_PROTOCOL : 0;
 }
 
 void probe_take_result(struct probe *probe, const struct rpc_result *result)
 {
-    probe->error = result->error != 0 ? result->error : read_answer(probe, result->reply);
+    struct msg_json_response response = {};
+    json_t *body = NULL;
+    int error = result->error;
+    error = error != 0 ? error
+                       : json_response_parse(METHOD_NODE_PROBE, result->reply, &response, &body);
+    probe->error = error != 0 ? error : read_answer(probe, body);
+    json_decref(body);
+    const char *text =
+        result->error != 0 ? client__plain_text(result->text) : response.header.message;
     (void)snprintf(probe->text, sizeof(probe->text), "%s",
-                   result->error != 0 && result->text[0] != '\0' ? client__plain_text(result->text)
-                                                                 : err_text(probe->error));
+                   text[0] != '\0' ? text : err_text(probe->error));
 }
 
 static void answered(void *context, const struct rpc_result *result)
@@ -68,8 +69,8 @@ static void answered(void *context, const struct rpc_result *result)
     (void)sem_post(question->answered);
 }
 
-static void ask_all(struct rpc *rpc, uint32_t port_offset, struct bytes message,
-                    struct probe *probes, size_t count, uint64_t timeout_ns)
+static void ask_all(struct rpc *rpc, uint32_t port_offset, const json_t *body, struct probe *probes,
+                    size_t count, uint64_t timeout_ns)
 {
     struct question *questions = mem_calloc(count + 1, sizeof(*questions));
     uint64_t deadline_ns = clock_now_ns(clock_system()) + timeout_ns;
@@ -80,7 +81,7 @@ static void ask_all(struct rpc *rpc, uint32_t port_offset, struct bytes message,
         struct buf request = {0};
         char address[ADDRESS_BYTES_MAX];
         *question = (struct question){.probe = &probes[i], .answered = &done};
-        buf_append_bytes(&request, message);
+        json_request_encode(METHOD_NODE_PROBE, body, &request);
         topology_address(probes[i].address, port_offset, address);
         int error = rpc_channel_create(rpc, address, &question->channel);
         error = error != 0 ? error
@@ -106,25 +107,19 @@ static void ask_all(struct rpc *rpc, uint32_t port_offset, struct bytes message,
 
 void probe_nodes(struct rpc *rpc, uint32_t port_offset, struct probe *probes, size_t count)
 {
-    ask_all(rpc, port_offset, BYTES_EMPTY, probes, count, NS_PER_S);
+    ask_all(rpc, port_offset, NULL, probes, count, NS_PER_S);
 }
 
 void probe_nodes_within(struct rpc *rpc, uint32_t port_offset, struct probe *probes, size_t count,
                         uint64_t timeout_ns)
 {
-    ask_all(rpc, port_offset, BYTES_EMPTY, probes, count, timeout_ns);
+    ask_all(rpc, port_offset, NULL, probes, count, timeout_ns);
 }
 
 void probe_search(struct rpc *rpc, uint32_t port_offset, const char *from, struct probe *probes,
                   size_t count)
 {
-    struct buf json = {0};
-    struct buf message = {0};
     json_t *body = json_pack("{s:b, s:s}", "search", true, "from", from);
-    json_append(body, &json);
-    msg_json_request_encode(&(struct msg_json_request){.json = buf_view(&json)}, &message);
-    ask_all(rpc, port_offset, buf_view(&message), probes, count, NS_PER_S);
+    ask_all(rpc, port_offset, body, probes, count, NS_PER_S);
     json_decref(body);
-    buf_deinit(&json);
-    buf_deinit(&message);
 }

@@ -98,9 +98,10 @@ static void probe_done(void *context, const struct rpc_result *result)
     struct callback *callback = context;
     json_t *body = json_pack("{s:b, s:b}", "reached", !is_silence(result->error), "has_contact",
                              callback->has_contact);
-    json_reply(
-        callback->call,
-        &(struct json_reply){.error = result->error == ERR_CANCELED ? ERR_BUSY : 0, .body = body});
+    json_reply(callback->call,
+               &(struct json_reply){.method = METHOD_NODE_CALL_BACK,
+                                    .error = result->error == ERR_CANCELED ? ERR_BUSY : 0,
+                                    .body = body});
     free(callback);
 }
 
@@ -148,19 +149,18 @@ static void handle_call_back(void *context, struct rpc_call *call, struct bytes 
 {
     (void)owner;
     struct reachability *reachability = context;
-    struct msg_json_request message = {0};
-    json_t *body = NULL;
+    struct json_request parsed = {.method = METHOD_NODE_CALL_BACK};
     char address[ADDRESS_BYTES_MAX];
-    int error = json_request_parse(request, &message, &body);
-    error = error != 0
-                ? error
-                : topology_parse_address(bytes_of_string(json_text(body, "address")), address);
-    json_decref(body);
+    int error = json_request_parse(request, &parsed);
+    error = error != 0 ? error
+                       : topology_parse_address(bytes_of_string(json_text(parsed.body, "address")),
+                                                address);
+    json_decref(parsed.body);
     pthread_mutex_lock(&reachability->mutex);
     error = error != 0 ? error : start_callback(reachability, call, address);
     pthread_mutex_unlock(&reachability->mutex);
     if (error != 0) {
-        json_reply(call, &(struct json_reply){.error = error});
+        json_reply(call, &(struct json_reply){.error = error, .text = parsed.text});
     }
 }
 
@@ -179,13 +179,13 @@ static void close_targets(struct reachability *reachability, uint64_t age_ns)
 static void take_answer(void *context, const struct rpc_result *result)
 {
     struct neighbor *neighbor = context;
-    struct msg_json_response response = {0};
+    struct msg_json_response response;
+    json_t *body = NULL;
     neighbor->answer = result->error == ERR_TIMEOUT       ? ANSWER_NONE
                        : result->error == ERR_UNAVAILABLE ? ANSWER_DOWN
                                                           : ANSWER_REFUSED;
-    if (result->error == 0 && msg_json_response_decode(result->reply, &response) == 0 &&
-        response.header.error == 0) {
-        json_t *body = json_loadb((const char *)response.json.data, response.json.size, 0, NULL);
+    if (result->error == 0 &&
+        json_response_parse(METHOD_NODE_CALL_BACK, result->reply, &response, &body) == 0) {
         neighbor->answer = json_flag(body, "reached") ? ANSWER_REACHED : ANSWER_FAILED;
         neighbor->has_contact = json_flag(body, "has_contact");
         json_decref(body);
@@ -196,17 +196,14 @@ static void take_answer(void *context, const struct rpc_result *result)
 static void ask(const struct reachability *reachability, struct neighbor *neighbors, size_t count,
                 uint64_t timeout_ns)
 {
-    struct buf json = {0};
     char address[ADDRESS_BYTES_MAX];
     topology_address(reachability->address, reachability->port_offset, address);
     json_t *body = json_pack("{s:s}", "address", address);
-    json_append(body, &json);
-    json_decref(body);
     sem_t answered;
     (void)sem_init(&answered, 0, 0);
     for (struct neighbor *neighbor = neighbors; neighbor < neighbors + count; neighbor++) {
         struct buf request = {0};
-        msg_json_request_encode(&(struct msg_json_request){.json = buf_view(&json)}, &request);
+        json_request_encode(METHOD_NODE_CALL_BACK, body, &request);
         neighbor->answered = &answered;
         int error =
             neighbor->channel != NULL
@@ -229,7 +226,7 @@ static void ask(const struct reachability *reachability, struct neighbor *neighb
         neighbors[i].answered = NULL;
     }
     (void)sem_destroy(&answered);
-    buf_deinit(&json);
+    json_decref(body);
 }
 
 static bool should_answer(const struct reachability *reachability)

@@ -113,19 +113,20 @@ static void handle_superseded(void *context, struct rpc_call *call, struct bytes
 {
     (void)owner;
     struct fence *fence = context;
-    struct msg_json_request message;
-    json_t *request = msg_json_request_decode_up_to(bytes, FENCE_REQUEST_BYTES_MAX, &message) == 0
-                          ? json_loadb((const char *)message.json.data, message.json.size, 0, NULL)
-                          : NULL;
+    struct json_request parsed = {.method = METHOD_NODE_SUPERSEDED,
+                                  .bytes_max = FENCE_REQUEST_BYTES_MAX};
+    int error = json_request_parse(bytes, &parsed);
     pthread_mutex_lock(&fence->mutex);
-    int error = request == NULL                                           ? ERR_PROTOCOL
-                : fence->cluster_uid == 0                                 ? ERR_BUSY
-                : fence->cluster_uid != json_uint(request, "cluster_uid") ? ERR_WRONG_CLUSTER
+    error = error != 0                                                    ? error
+            : fence->cluster_uid == 0                                     ? ERR_BUSY
+            : fence->cluster_uid != json_uint(parsed.body, "cluster_uid") ? ERR_WRONG_CLUSTER
                                                                           : 0;
     pthread_mutex_unlock(&fence->mutex);
-    json_reply(call, &(struct json_reply){.error = error,
-                                          .body = error == 0 ? answer(fence, request) : NULL});
-    json_decref(request);
+    json_reply(call, &(struct json_reply){.method = parsed.method,
+                                          .error = error,
+                                          .text = parsed.text,
+                                          .body = error == 0 ? answer(fence, parsed.body) : NULL});
+    json_decref(parsed.body);
 }
 
 int fence_add_methods(struct fence *fence, struct rpc_server *server)
@@ -138,16 +139,15 @@ int fence_add_methods(struct fence *fence, struct rpc_server *server)
 /* Blocks. takes `body`, and gives *out. */
 static int call_once(struct rpc_channel *channel, json_t *body, uint64_t deadline_ns, json_t **out)
 {
-    struct buf json = {0};
     struct buf request = {0};
     struct buf reply = {0};
-    char why[TEXT_BYTES_MAX];
-    json_append(body, &json);
-    msg_json_request_encode(&(struct msg_json_request){.json = buf_view(&json)}, &request);
+    struct msg_json_response response;
+    json_request_encode(METHOD_NODE_SUPERSEDED, body, &request);
     int error =
         rpc_call_wait(channel, METHOD_NODE_SUPERSEDED, &request, deadline_ns, &reply, NULL, 0);
-    error = error != 0 ? error : recovery__parse_reply(buf_view(&reply), out, why);
-    buf_deinit(&json);
+    error = error != 0
+                ? error
+                : json_response_parse(METHOD_NODE_SUPERSEDED, buf_view(&reply), &response, out);
     buf_deinit(&request);
     buf_deinit(&reply);
     json_decref(body);
@@ -194,10 +194,11 @@ struct exchange {
 static void answered(void *context, const struct rpc_result *result)
 {
     struct exchange *exchange = context;
-    char why[TEXT_BYTES_MAX];
+    struct msg_json_response response;
     exchange->error = result->error != 0
                           ? result->error
-                          : recovery__parse_reply(result->reply, &exchange->reply, why);
+                          : json_response_parse(METHOD_NODE_SUPERSEDED, result->reply, &response,
+                                                &exchange->reply);
     (void)sem_post(exchange->done);
 }
 
@@ -205,7 +206,7 @@ static void answered(void *context, const struct rpc_result *result)
 static void append_request(const json_t *body, struct buf *out)
 {
     json_t *records = json_object_get(body, "records");
-    json_append(body, out);
+    json_request_encode(METHOD_NODE_SUPERSEDED, body, out);
     while (out->size > FENCE_REQUEST_BYTES_MAX && json_object_size(records) > 0) {
         json_t *keys = fence__keys(records);
         size_t count = json_array_size(keys);
@@ -216,7 +217,7 @@ static void append_request(const json_t *body, struct buf *out)
         }
         json_decref(keys);
         buf_clear(out);
-        json_append(body, out);
+        json_request_encode(METHOD_NODE_SUPERSEDED, body, out);
     }
 }
 
@@ -224,7 +225,6 @@ static void append_request(const json_t *body, struct buf *out)
 static void encode_request(struct fence *fence, struct exchange *exchange, struct buf *out)
 {
     bool is_builtin = fence->agent->security == AGENT_BUILTIN_CA;
-    struct buf json = {0};
     json_t *records = json_object();
     const char *key;
     json_t *record;
@@ -240,12 +240,10 @@ static void encode_request(struct fence *fence, struct exchange *exchange, struc
     json_t *body = json_pack("{s:I, s:o, s:o, s:s*}", "cluster_uid", (json_int_t)fence->cluster_uid,
                              "records", records, "record_keys", fence__keys(fence->records),
                              "moved_to", fence->has_moved ? fence->agent->address : NULL);
-    append_request(body, &json);
+    append_request(body, out);
     json_decref(body);
     pthread_mutex_unlock(&fence->mutex);
     exchange->port_offset = is_builtin ? TOPOLOGY_PORT_ENROLL : 0;
-    msg_json_request_encode(&(struct msg_json_request){.json = buf_view(&json)}, out);
-    buf_deinit(&json);
 }
 
 /* NULL: it cannot be created. The cluster may have switched to the operator's CA since the recovery. */

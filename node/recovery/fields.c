@@ -65,14 +65,3 @@ const char *recovery__registered_address(const json_t *state)
     const char *former = json_string_value(json_array_get(json_object_get(state, "moved_from"), 0));
     return former != NULL ? former : json_text(state, "address");
 }
-
-int recovery__parse_reply(struct bytes reply, json_t **out, char why[TEXT_BYTES_MAX])
-{
-    struct msg_json_response response = {0};
-    int error = msg_json_response_decode(reply, &response);
-    error = error != 0 ? error : response.header.error;
-    *out = error == 0 ? json_loadb((const char *)response.json.data, response.json.size, 0, NULL)
-                      : NULL;
-    (void)snprintf(why, TEXT_BYTES_MAX, "%s", response.header.message);
-    return error == 0 && *out == NULL ? ERR_PROTOCOL : error;
-}

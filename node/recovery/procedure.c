@@ -218,7 +218,10 @@ static bool recover_groups(struct survey *survey)
             continue;
         }
         if (is_forced(group)) {
-            if (!run_on_replica(survey, best, "force", json_copy(best->log))) {
+            json_t *inspected = json_pack(
+                "{s:I, s:I, s:s*}", "instance", (json_int_t)recovery__id(best->log, "instance"),
+                "index", (json_int_t)json_uint(best->log, "index"), "aside", best->aside);
+            if (!run_on_replica(survey, best, "force", inspected)) {
                 return false;
             }
             printf("recovered group %" PRIu64 " on %s\n", group->id, best->node);

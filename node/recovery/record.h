@@ -1,15 +1,6 @@
 /* A *record* states that a group was recovered. The node that has recovered it signs the record with
  * its TLS key. A lost machine trusts that key, whatever happens to the cluster afterwards.
- *
- *     {"body": {...}, "certificate": PEM, "signature": hex}      without TLS, only the body
- *
- *     cluster_uid, tls   as in node.json
- *     node, at_ms        the signer's address and Unix time
- *     from, to           the group's instance IDs before and after
- *     earlier            the instance IDs that earlier recoveries gave this group
- *     lost               the addresses of the lost nodes
- *     kept               only with --abandon-shards: the groups that have survived
- *     after              the `to` of each record known to the signer that lists its address as lost
+ * proto/control.proto describes its fields.
  *
  * A set of records is an object, with `to` in hexadecimal as the key. Any thread. */
 #ifndef NODE_RECOVERY_RECORD_H

@@ -43,8 +43,6 @@ bool recovery__has_id(const json_t *array, uint64_t id);
 bool recovery__has_text(const json_t *array, const char *text);
 /* The last address in a node.json that the controllers have confirmed. */
 const char *recovery__registered_address(const json_t *state);
-/* gives the object of a JsonResponse. */
-int recovery__parse_reply(struct bytes reply, json_t **out, char why[TEXT_BYTES_MAX]) MUST_USE;
 
 /* service.c */
 void recovery__replica_dir(const struct agent *agent, struct replica_name name,

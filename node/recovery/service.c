@@ -316,8 +316,9 @@ static bool serve(struct agent *agent)
     }
     struct step step = {.request = request, .reply = json_object()};
     int error = is_open ? execute(agent, &step) : ERR_SHUTDOWN;
-    json_reply(call, &(struct json_reply){.error = error,
-                                          .text = step.why[0] != '\0' ? step.why : NULL,
+    json_reply(call, &(struct json_reply){.method = METHOD_NODE_RECOVER,
+                                          .error = error,
+                                          .text = step.why,
                                           .body = step.reply});
     bool is_last = strcmp(json_text(request, "step"), "follow") == 0;
     json_decref(request);
@@ -330,24 +331,21 @@ static void handle_recover(void *context, struct rpc_call *call, struct bytes by
     (void)owner;
     struct agent *agent = context;
     struct recovery_service *service = agent->recovery;
-    struct msg_json_request message;
-    int error = msg_json_request_decode_up_to(bytes, RPC_MESSAGE_BYTES_MAX, &message);
-    json_t *request =
-        error == 0 ? json_loadb((const char *)message.json.data, message.json.size, 0, NULL) : NULL;
+    struct json_request parsed = {.method = METHOD_NODE_RECOVER,
+                                  .bytes_max = RPC_MESSAGE_BYTES_MAX};
+    int error = json_request_parse(bytes, &parsed);
     pthread_mutex_lock(&agent->mutex);
-    error = request == NULL                              ? ERR_PROTOCOL
-            : !service->is_open || service->call != NULL ? ERR_BUSY
-                                                         : 0;
+    error = error == 0 && (!service->is_open || service->call != NULL) ? ERR_BUSY : error;
     if (error == 0) {
         service->call = call;
-        service->request = request;
+        service->request = parsed.body;
     }
     pthread_mutex_unlock(&agent->mutex);
     if (error == 0) {
         agent__wake();
     } else {
-        json_decref(request);
-        const char *text = error == ERR_BUSY ? "it is starting or busy; see its log" : NULL;
+        json_decref(parsed.body);
+        const char *text = error == ERR_BUSY ? "it is starting or busy; see its log" : parsed.text;
         json_reply(call, &(struct json_reply){.error = error, .text = text});
     }
 }

@@ -18,8 +18,8 @@ enum { BUSY_ATTEMPTS = 50, PROBE_ATTEMPTS = 3 };
 json_t *survey_step(struct survey *survey, const char *node, const char *step, json_t *request)
 {
     struct rpc_channel *channel = NULL;
-    struct buf json = {0};
-    char why[TEXT_BYTES_MAX] = "";
+    struct msg_json_response response = {};
+    char *why = response.header.message;
     json_t *reply = NULL;
     (void)json_object_set_new(request, "step", json_string(step));
     (void)json_object_set(request, "cluster_uid", json_object_get(survey->state, "cluster_uid"));
@@ -27,25 +27,26 @@ json_t *survey_step(struct survey *survey, const char *node, const char *step, j
     if (strcmp(step, "describe") != 0) { /* check_one_cluster comes first */
         (void)json_object_set(request, "records", survey->records);
     }
-    json_append(request, &json);
-    json_decref(request);
     int error = rpc_channel_create(survey->rpc, node, &channel);
     error = error != 0 ? error : ERR_BUSY;
     for (int i = 0; i < BUSY_ATTEMPTS && error == ERR_BUSY; i++) {
         struct buf bytes = {0};
-        struct buf response = {0};
+        struct buf answer = {0};
         thread_sleep_ns(i > 0 ? 200 * NS_PER_MS : 0);
-        msg_json_request_encode(&(struct msg_json_request){.json = buf_view(&json)}, &bytes);
+        json_request_encode(METHOD_NODE_RECOVER, request, &bytes);
         error = rpc_call_wait(channel, METHOD_NODE_RECOVER, &bytes,
-                              clock_now_ns(clock_system()) + STEP_NS, &response, why, sizeof(why));
-        error = error != 0 ? error : recovery__parse_reply(buf_view(&response), &reply, why);
+                              clock_now_ns(clock_system()) + STEP_NS, &answer, why,
+                              sizeof(response.header.message));
+        error = error != 0 ? error
+                           : json_response_parse(METHOD_NODE_RECOVER, buf_view(&answer), &response,
+                                                 &reply);
         buf_deinit(&bytes);
-        buf_deinit(&response);
+        buf_deinit(&answer);
     }
     if (channel != NULL) {
         rpc_channel_destroy(channel);
     }
-    buf_deinit(&json);
+    json_decref(request);
     if (error != 0) {
         server_main_complain("node %s: %s", node,
                              error == ERR_UNSUPPORTED ? "restart it with this version of shardkv"

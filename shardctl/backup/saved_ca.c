@@ -8,13 +8,14 @@
 
 #define TRUST_WAIT_NS (120 * NS_PER_S)
 
-/* `arguments` may be NULL. */
+/* `arguments` are from a backup, or NULL. */
 static int call_ca(struct ctl *ctl, const char *action, json_t *arguments, struct json_call *call)
 {
     *call = (struct json_call){.method = METHOD_CONTROLLER_ISSUE_CERTIFICATE,
                                .body = json_pack("{s:s}", "action", action),
                                .cluster_id = ctl->cluster_id,
-                               .deadline_ns = ctl_deadline_ns(ctl)};
+                               .deadline_ns = ctl_deadline_ns(ctl),
+                               .is_relayed = arguments != NULL};
     (void)json_object_update_missing(call->body, arguments);
     return json_call(ctl->controller, call);
 }

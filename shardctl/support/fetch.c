@@ -19,12 +19,9 @@ static void on_done(void *context, const struct rpc_result *result)
     struct fetch *fetch = pending->fetch;
     struct msg_json_response response = {0};
     int error = result->error;
-    error = error != 0 ? error : msg_json_response_decode(result->reply, &response);
-    error = error != 0 ? error : response.header.error;
-    if (error == 0) {
-        fetch->reply = json_loadb((const char *)response.json.data, response.json.size, 0, NULL);
-        error = fetch->reply != NULL ? 0 : ERR_PROTOCOL;
-    }
+    error = error != 0
+                ? error
+                : json_response_parse(fetch->method, result->reply, &response, &fetch->reply);
     const char *text =
         result->error != 0 ? client__plain_text(result->text) : response.header.message;
     fetch->error = error;
@@ -36,11 +33,9 @@ static void on_done(void *context, const struct rpc_result *result)
 static void start(struct ctl *ctl, struct pending *pending)
 {
     const struct fetch *fetch = pending->fetch;
-    struct buf json = {0};
     struct buf request = {0};
     json_t *body = json_pack("{s:o*}", "file", json_string(fetch->file));
-    json_append(body, &json);
-    msg_json_request_encode(&(struct msg_json_request){.json = buf_view(&json)}, &request);
+    json_request_encode(fetch->method, body, &request);
     int error = rpc_channel_create(ctl->rpc, fetch->address, &pending->channel);
     error = error != 0 ? error
                        : rpc_call_start(pending->channel, fetch->method, &request,
@@ -49,7 +44,6 @@ static void start(struct ctl *ctl, struct pending *pending)
         on_done(pending, &(struct rpc_result){.error = error, .text = ""});
     }
     json_decref(body);
-    buf_deinit(&json);
     buf_deinit(&request);
 }
 

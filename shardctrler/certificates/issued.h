@@ -1,8 +1,8 @@
 /* The controller leader's list of the certificates that users have. It remembers its changes, so
  * that only those are replicated (record_table.h). Pure; not thread-safe.
  *
- * A record is the JSON object {user, serial, key, ca, expires_at_ms, host?, renewed?}, or a
- * *summary* {ca, count, expires_at_ms, last_ms} of records that did not fit. */
+ * A record is an IssuedRecord of proto/control.proto: a certificate, or a *summary* of records that
+ * did not fit. */
 #ifndef SHARDCTRLER_CERTIFICATES_ISSUED_H
 #define SHARDCTRLER_CERTIFICATES_ISSUED_H
 

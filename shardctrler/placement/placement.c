@@ -1,23 +1,5 @@
 /* The placement thread: its queue of requests, leadership, and replication of the topology.
- *
- * The RPCs of placement, with their callers, JSON requests and handlers:
- *   - Controller.Heartbeat (node): ID, address, zone, cores, memory, free space, stored
- *     replicas, fitness measurements, and a public key to renew its certificate. heartbeats.c
- *   - Controller.Enroll (node, for a newcomer): the newcomer's description and public key,
- *     signed with the token. credentials.c
- *   - Controller.IssueCertificate (administrator): user, host, ttl_ms, public_key; or an action
- *     on the CA. credentials.c, authority.h
- *   - Controller.ChangeNodes (administrator): action, as in `shardctl node`, and its arguments.
- *     commands.c
- *   - Controller.Report (any user): no fields. report.c
- *   - Controller.RemoveLostNodes (`node recover`): nodes, which must be silent. lost_nodes.c
- *   - Node.Recover (`node recover`, with a node's certificate): step and its arguments.
- *     node/recovery/service.c
- *   - Node.Superseded (node): signed records; returns those that the caller lacks.
- *     node/recovery/exchange.c
- *   - Node.CallBack (node): the address of one of its ports. node/fitness/reachability.c
- *   - Node.Probe (newcomer, controller leader): no fields. node/enrollment.c
- *   - Node.Init (`shardctl init`): the settings and a public key. node/enrollment.c
+ * proto/control.proto describes the requests and their callers.
  *
  * The leader changes groups through Admin.PlaceMember and Admin.PlaceLeader. They equal the
  * operator's methods, but require a server's certificate instead of the admin role. */
@@ -214,8 +196,9 @@ static void finish(struct placement *placement, struct request *request, int err
     watch_list_controllers(placement->options.node, &header);
     memcpy(header.route.leader_address, status.leader_address, sizeof(status.leader_address));
     json_reply(request->call, &(struct json_reply){
+                                  .method = request->method,
                                   .error = error,
-                                  .text = request->text[0] != '\0' ? request->text : NULL,
+                                  .text = request->text,
                                   .body = request->reply,
                                   .route = &header.route,
                                   .key = request->is_signed ? &request->key : NULL,
@@ -230,12 +213,17 @@ static void finish(struct placement *placement, struct request *request, int err
 static int serve(struct placement *placement, struct request *request)
 {
     /* A restore imports a CA together with the records of its certificates. */
-    size_t bytes_max =
-        request->handler == placement__issue ? (size_t)ISSUED_BYTES_MAX : JSON_REQUEST_BYTES_MAX;
-    int error = json_request_parse_up_to(blob_view(request->bytes), bytes_max, &request->message,
-                                         &request->body);
+    struct json_request parsed = {.method = request->method,
+                                  .bytes_max =
+                                      request->handler == placement__issue ? ISSUED_BYTES_MAX : 0};
+    int error = json_request_parse(blob_view(request->bytes), &parsed);
+    if (error != 0) {
+        return placement__refuse(request, error, "%s", parsed.text);
+    }
+    request->message = parsed.message;
+    request->body = parsed.body;
     uint64_t cluster_id = request->message.header.cluster_id;
-    if (error == 0 && cluster_id != 0 && cluster_id != placement->options.cluster_id) {
+    if (cluster_id != 0 && cluster_id != placement->options.cluster_id) {
         error = ERR_WRONG_CLUSTER;
     }
     /* A node names its version when it enrolls and in each heartbeat. Nodes began with 0.3. */
@@ -275,12 +263,13 @@ static int add_request(struct placement *placement, struct request *request)
     return 0;
 }
 
-static void enqueue(struct placement *placement, placement_handler_fn handler,
+static void enqueue(struct placement *placement, const char *method, placement_handler_fn handler,
                     struct rpc_call *call, struct blob *bytes)
 {
     struct request *request = mem_calloc(1, sizeof(*request));
     uint64_t account = rpc_call_account(call);
     *request = (struct request){.call = call,
+                                .method = method,
                                 .handler = handler,
                                 .bytes = blob_ref(bytes),
                                 .item = {.account = account, .context = request},
@@ -299,7 +288,7 @@ static void enqueue(struct placement *placement, placement_handler_fn handler,
                               struct blob *owner)                                                  \
     {                                                                                              \
         (void)request;                                                                             \
-        enqueue(context, placement__##word, call, owner);                                          \
+        enqueue(context, path, placement__##word, call, owner);                                    \
     }
 METHODS_PLACEMENT(DEFINE_HANDLER)
 #undef DEFINE_HANDLER

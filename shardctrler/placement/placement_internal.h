@@ -69,6 +69,7 @@ typedef int (*placement_handler_fn)(struct placement *placement, struct request 
 
 struct request {
     struct rpc_call *call;
+    const char *method;
     placement_handler_fn handler;
     struct fair_item item; /* of a report, as the next */
     struct charge slot;

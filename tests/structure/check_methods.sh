@@ -33,6 +33,10 @@ for name, method, access in operations:
     request, response = described.get(f"/shardkv.v1.Kv/{method}", ("", wanted))
     if response != wanted:
         failures.append(f"{name}: a {access} is answered with a {wanted}, not with a {response}")
+with_schema = {f"/shardkv.v1.{service}/{method}" for service, body in re.findall(r"^service (\w+) \{(.*?)^\}", text("control.proto"), re.M | re.S)
+               for method in re.findall(r"rpc (\w+)\(", body)}
+with_json = {method for method, (request, _) in described.items() if request == "JsonRequest"}
+failures += [f"{method} must have both a JsonRequest and an entry in control.proto, or neither" for method in with_schema ^ with_json]
 OUTCOMES = {"NOT_DONE": "not executed", "UNKNOWN": "unknown"}
 errors = {(name, number, OUTCOMES[outcome])
           for name, number, outcome in re.findall(r"X\((\w+),\s+(\d+), (\w+),", text("../base/error.h"))}

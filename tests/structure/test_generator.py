@@ -24,10 +24,10 @@ class Generator(unittest.TestCase):
     def setUp(self):
         self.directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
 
-    def generate(self, text):
+    def generate(self, text, command=("generate.py", "t.bin", "t_", "t")):
         (self.directory / "t.proto").write_text(f'syntax = "proto3";\npackage t;\n{text}\n')
         subprocess.run(["protoc", "--include_source_info", "--descriptor_set_out=t.bin", "t.proto"], cwd=self.directory, check=True)
-        return subprocess.run([sys.executable, "-B", SOURCE / "proto/generate/generate.py", "t.bin", "t_", "t"], cwd=self.directory,
+        return subprocess.run([sys.executable, "-B", SOURCE / "proto/generate" / command[0], *command[1:]], cwd=self.directory,
                               capture_output=True, text=True, check=False)
 
     def test_each_line_gives_a_field_that_agrees_with_protoc(self):
@@ -81,6 +81,15 @@ class Generator(unittest.TestCase):
             self.assertEqual(result.returncode, 1, text)
             self.assertIn(words, result.stderr)
             self.assertFalse((self.directory / "t.h").exists())
+
+    def test_a_mistake_in_a_json_schema_is_refused_with_its_place(self):
+        for field, words in (("string key = 1;  // @max(3)", "A.key has @max"), ("A inner = 1;", ".t.A is nested or contains itself"),
+                             ("bytes key = 1;", "key has a type without a JSON form"),
+                             ("string key = 1;  // @flatten", "A.key has @flatten")):
+            result = self.generate(f"service S {{ rpc M(A) returns (A); }}\nmessage A {{\n {field}\n}}", ("json_tables.py", "t.bin", "t.c"))
+            self.assertEqual(result.returncode, 1, field)
+            self.assertIn(words, result.stderr)
+            self.assertFalse((self.directory / "t.c").exists())
 
 
 if __name__ == "__main__":

@@ -73,7 +73,12 @@ static void fuzz_init(struct bytes json, uint32_t flags)
     forwarded_json = json;
     struct rpc_call probe = json_host_call_of(NULL);
     json_host_send(&server, METHOD_NODE_PROBE, &probe, json, false);
-    ASSERT(probe.is_answered && probe.error == 0);
+    ASSERT(probe.is_answered);
+    json_t *body = json_loadb((const char *)json.data, json.size, 0, NULL);
+    bool has_field =
+        json_object_get(body, "search") != NULL || json_object_get(body, "from") != NULL;
+    ASSERT(probe.error == 0 || (has_field && probe.error == ERR_INVALID));
+    json_decref(body);
     struct rpc_call init = json_host_call_of(has_own_ca ? "operator" : NULL);
     json_host_send(&server, METHOD_NODE_INIT, &init, json, is_signed);
     ASSERT(init.is_answered);

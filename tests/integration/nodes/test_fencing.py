@@ -29,12 +29,16 @@ def signed(body: dict, files: Path) -> dict:
     return {"body": body, "certificate": Path(f"{files}.pem").read_text(), "signature": done.stdout.hex()}
 
 
-def accepts(machine: Machine, record: object) -> bool:
-    """Like JsonRequest and JsonResponse, Envelope has bytes in field 2."""
+def offer(machine: Machine, record: object) -> bytes:
+    """Returns the JSON of the response, which is empty after an error. Like JsonRequest and JsonResponse, Envelope has bytes in field 2."""
     request = json.dumps({"cluster_uid": machine.state()["cluster_uid"], "records": {"key": record}})
     with grpc.insecure_channel(machine.enrollment_address, options=[("grpc.enable_http_proxy", 0)]) as channel:
         call = channel.unary_unary("/shardkv.v1.Node/Superseded", Envelope.SerializeToString, Envelope.FromString)
-        return not json.loads(call(Envelope(value=request.encode()), timeout=30).value)["refused"]
+        return call(Envelope(value=request.encode()), timeout=30).value
+
+
+def accepts(machine: Machine, record: object) -> bool:
+    return not json.loads(offer(machine, record))["refused"]
 
 
 class Fencing(NodesTest):
@@ -164,9 +168,10 @@ class Fencing(NodesTest):
                 "another cluster": record(member, cluster_uid=7),
                 "unsigned": {"body": record(member)["body"]},
                 "altered": record(member) | {"body": record(member, to=3)["body"]},
-                "malformed": [None],
+                "empty": {},
             }.items():
                 self.assertFalse(accepts(target, refused), name)
+            self.assertEqual(offer(target, [None]), b"")
             self.assertFalse(target.recoveries_file.exists())
             self.assertTrue(accepts(target, record(revoked)))
             wait_for(member.recoveries_file.exists, "heartbeats relay the record")

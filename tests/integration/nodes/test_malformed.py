@@ -33,6 +33,10 @@ def variants(value):
         yield value * 100
 
 
+def has_types_of(value, example):
+    return isinstance(value, dict) and all(value.get(name) is None or type(value[name]) is type(field) for name, field in example.items())
+
+
 def fields(encoded):
     message = Empty.FromString(encoded)
     return {field.field_number: field.data for field in message.UnknownFields()}
@@ -193,9 +197,13 @@ class Malformed(NodesTest):
         worker = saved["issued"][0]
         send({"action": "import", "issued": [worker | {"host": self.machine.host}]}, ca=saved["ca"], ca_key=saved["ca_key"],
              retired=["00"])
-        # Only one import can succeed, so it has all malformed records.
         records = [record for record in (*VALUES, *variants(worker)) if len(json.dumps(record)) < 1000]
-        records = [record | {"key": f"{number:064}"} if isinstance(record, dict) and record.get("key") == worker["key"] else record
+        for record in [record for record in records if not has_types_of(record, worker)]:
+            reply = self.admin("Controller/IssueCertificate", saved | {"action": "import", "issued": [record]})
+            self.assertRegex(reply.text, rb"the field 'issued\[0\](\.\w+)?' must be", record)
+        # Only one import can succeed, so it has all other malformed records.
+        records = [record for record in records if has_types_of(record, worker)]
+        records = [record | {"key": f"{number:064}"} if record.get("key") == worker["key"] else record
                    for number, record in enumerate(records)]
         self.assertEqual(self.admin("Controller/IssueCertificate", saved | {"action": "import", "issued": records}).code, 0)
         wait_for(lambda: self.nodes.report()["certificates"]["rotation"] == "reissue", "the nodes trust the imported CA")
@@ -209,6 +217,13 @@ class Malformed(NodesTest):
         self.send_variants(self.node, "Node/CallBack", {}, {"address": self.machine.address})
         self.send_variants(self.admin, "Node/Diagnostics", {}, {"file": "node.log"})
         self.assertNotEqual(self.admin("Node/Diagnostics", {"file": "tls/node.key"}).code, 0)
+        for caller, names in ((self.node, {"Node/Probe": "from", "Node/CallBack": "address", "Node/Recover": "step",
+                                           "Node/Superseded": "moved_to", "Controller/Heartbeat": "zone",
+                                           "Controller/Enroll": "public_key"}),
+                              (self.admin, {"Node/Diagnostics": "file", "Admin/Metrics": "file", "Controller/ChangeNodes": "action",
+                                            "Controller/IssueCertificate": "user"})):
+            for method, name in names.items():
+                self.assertEqual(caller(method, {"later": 1, name: 1}).text, f"the field '{name}' must be a string".encode(), method)
         for text in NOT_OBJECTS:
             self.assertEqual(self.node("Node/Probe", text).code, 0)
             self.assertNotEqual(self.node("Node/Superseded", text).code, 0)
