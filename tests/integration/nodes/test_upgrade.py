@@ -41,7 +41,7 @@ class Upgrade(NodesTest):
             self.start(cluster, 1, OLD)
             cluster.ctl("init", f"--join={cluster.join}", f"--token={cluster.token}", "--shards=4", "--replicas=1")
             cluster.ctl("user", "add", "worker")
-            worker = issue(cluster, "worker", f"--host={cluster[2].host}")
+            worker = issue(cluster, "worker", f"--host={cluster[3].host}")
             cluster.ctl("backup", f"{cluster.work}/backup", create_key(cluster))
             self.start(cluster, 2, OLD)
             cluster.settle(2)
@@ -54,7 +54,8 @@ class Upgrade(NodesTest):
             cluster.ctl("upgrade", "finish")
             cluster.ctl("backup", "schedule", f"{cluster.work}/scheduled", "--every=1d", "--keep-within=30d")
             cluster.ctl("cert", "rotate", "begin")
-            cluster.ctl("cert", "rotate", "finish")
+            self.assert_fails(cluster.run("cert", "rotate", "finish"), 1, "worker")
+            cluster.ctl("cert", "rotate", "finish", "--force")
             cluster.ctl("put", "a", "b")
 
     def test_UpgradeKeys(self):
@@ -79,10 +80,10 @@ class Upgrade(NodesTest):
             cluster[3].kill()
             join(1, cluster.bin)
             join(2, cluster.bin)
-            cluster.ctl("user", "add", "ann", "--role=admin", "--token", "--ttl=1h")  # in several changes
+            cluster.ctl("user", "add", "ann", "--role=admin", "--token", "--ttl=1h")
             self.assertRegex(cluster.ctl("user", "list"), r"ann +admin \(has a token\) \(expires")
             cluster.ctl("upgrade", "finish")
-            wait_for(lambda: "former node" in query(cluster, former).stderr, "the former key is refused")
+            self.assertIn("revoked", query(cluster, former).stderr)
             cluster.ctl("node", "revoke-tokens")
             join(3, cluster.bin)
 
