@@ -37,7 +37,7 @@ class ApiCalls(Workload):
 
     def send(self, rng: random.Random, method: str, **fields: Any) -> grpc.Future:
         """One attempt, which has finished. Short deadlines produce unknown outcomes without any fault."""
-        server = rng.choice([server for server in self.cluster.servers() if server.bin_dir == self.cluster.bin_dir])
+        server = rng.choice(self.cluster.servers())
         ca, certificate, key = (Path(path).read_bytes() for path in self.cluster._tls_files("root"))
         timeout = rng.uniform(0.001, 0.008) if rng.random() < 0.3 else self.cluster.timeout_s
         with contextlib.closing(KeyValue(server.address, grpc.ssl_channel_credentials(ca, key, certificate))) as kv:
