@@ -8,7 +8,6 @@ from chains import Chains
 from cluster import expect
 from workload import Image, Workload, now
 
-
 ABSENT_KEYS = [f"absent/{i}" for i in range(2000)]
 
 
