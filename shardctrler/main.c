@@ -12,6 +12,7 @@
 #include "shardctrler/balancer.h"
 #include "shardctrler/config_machine.h"
 #include "shardctrler/host_tracker.h"
+#include "shardctrler/legacy/finalizer.h"
 #include "shardctrler/ordered/fence_driver.h"
 #include "shardctrler/placement/placement.h"
 #include "shardctrler/service.h"
@@ -128,6 +129,10 @@ static enum server_exit run(struct controller *controller, struct config_machine
     if (error == 0) {
         error = fence_driver_create(server->rpc, server->cluster_id, node, machine, &fences);
     }
+    struct finalizer *finalizer = NULL;
+    if (error == 0) {
+        error = finalizer_create(server->rpc, server->cluster_id, node, machine, &finalizer);
+    }
     enum server_exit exit_code;
     if (error != 0) {
         server_main_complain("adding methods: %s", err_text(error));
@@ -149,6 +154,7 @@ static enum server_exit run(struct controller *controller, struct config_machine
     placement_destroy(controller->placement);
     host_tracker_destroy(hosts);
     fence_driver_destroy(fences);
+    finalizer_destroy(finalizer);
     balancer_destroy(balancer);
     service_stop_workers(service);
     node_destroy(node);

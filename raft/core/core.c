@@ -409,7 +409,7 @@ static void answer_old_term(struct raft_core *core, const struct raft_message *m
     case RAFT_MSG_SNAPSHOT_REPLY:
     case RAFT_MSG_READ_INDEX:
     case RAFT_MSG_READ_INDEX_REPLY:
-    case RAFT_MSG_FINISH_UPGRADE:
+    case RAFT_MSG_HAD_OLD_LEVEL:
     case RAFT_MSG_TIMEOUT_NOW:
         return;
     }
@@ -498,7 +498,7 @@ void raft_core_step(struct raft_core *core, const struct raft_message *message)
         break;
     case RAFT_MSG_READ_INDEX:
     case RAFT_MSG_READ_INDEX_REPLY:
-    case RAFT_MSG_FINISH_UPGRADE:
+    case RAFT_MSG_HAD_OLD_LEVEL:
         UNREACHABLE(); /* dropped by message_fault */
     }
 }
@@ -577,7 +577,8 @@ bool raft_core_forks_at(const struct raft_core *core, struct raft_position posit
 {
     uint32_t own = core__log_checksum_at(&core->log, position.index);
     return own != 0 && checksum != 0 && own != checksum &&
-           core__log_term_at(&core->log, position.index) == position.term && !MUTANT(fork_unnoticed);
+           core__log_term_at(&core->log, position.index) == position.term &&
+           !MUTANT(fork_unnoticed);
 }
 
 /* --- end of life; its beginning is in create.c --- */

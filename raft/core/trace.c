@@ -61,8 +61,8 @@ const char *core__kind_name(enum raft_message_kind kind)
         return "read_index";
     case RAFT_MSG_READ_INDEX_REPLY:
         return "read_index_reply";
-    case RAFT_MSG_FINISH_UPGRADE:
-        return "finish_upgrade";
+    case RAFT_MSG_HAD_OLD_LEVEL:
+        return "had_old_level";
     case RAFT_MSG_TIMEOUT_NOW:
         return "timeout_now";
     }

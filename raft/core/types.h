@@ -121,8 +121,8 @@ enum raft_message_kind {
      * `position` is the read index, or zero if the request is refused. */
     RAFT_MSG_READ_INDEX,
     RAFT_MSG_READ_INDEX_REPLY,
-    /* Also for the core's owner: the group is to finalize its upgrade. Not for peers of 0.4.0. */
-    RAFT_MSG_FINISH_UPGRADE,
+    /* Also for the core's owner: the group had a level before 0.4. Not for peers of 0.4.0. */
+    RAFT_MSG_HAD_OLD_LEVEL,
 };
 
 /* Whether messages of this kind only ever answer another message. */

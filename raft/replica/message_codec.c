@@ -259,7 +259,7 @@ int message_decode(struct bytes bytes, struct blob *owner, uint64_t from, uint64
     struct reader reader = reader_of(bytes_of(bytes.data + 1, body - 1));
     uint8_t kind = get_u8(&reader);
     uint16_t fields = get_u16(&reader);
-    if (kind < RAFT_MSG_PREVOTE || kind > RAFT_MSG_FINISH_UPGRADE || (fields & ~FIELDS_ALL) != 0) {
+    if (kind < RAFT_MSG_PREVOTE || kind > RAFT_MSG_HAD_OLD_LEVEL || (fields & ~FIELDS_ALL) != 0) {
         return ERR_PROTOCOL;
     }
     out->message.kind = (enum raft_message_kind)kind;

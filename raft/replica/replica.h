@@ -59,8 +59,8 @@ enum {
     REPLICA_APPLY_COMMANDS_MAX = 65536,
     /* messages packed into one frame; a larger one goes alone */
     REPLICA_FRAME_BYTES_MAX = 4 * 1024 * 1024,
-    REPLICA_LOG_RECYCLED_MAX = 17,        /* segments kept for reuse: what a flush of 256 MiB frees */
-    REPLICA_PARKED_FRAMES_MAX = 64,       /* waiting for a peer's incarnation to be written down */
+    REPLICA_LOG_RECYCLED_MAX = 17,  /* segments kept for reuse: what a flush of 256 MiB frees */
+    REPLICA_PARKED_FRAMES_MAX = 64, /* waiting for a peer's incarnation to be written down */
     REPLICA_READS_LATELY_HEARTBEATS = 10, /* as long ago reads are thought to go on */
 };
 
@@ -166,7 +166,7 @@ void replica_set_listen_port(struct replica *replica, uint16_t listen_port);
 void replica_unreachable(struct replica *replica, uint64_t peer);
 /* How much room its disk has from now on. */
 void replica_set_room(struct replica *replica, enum node_room room);
-void replica_yield_leadership(struct replica *replica, uint64_t ticks); /* node_yield_leadership */
+void replica_yield_leadership(struct replica *replica, uint64_t ticks);  /* node_yield_leadership */
 void replica_set_snapshot_room(struct replica *replica, uint64_t bytes); /* 0: not known */
 void replica_set_snapshot_rate(struct replica *replica, uint64_t bytes_per_s); /* see node.h */
 /* The connection with it was closed from there. */
@@ -186,6 +186,9 @@ void replica_transfer(struct replica *replica, uint64_t target, node_change_fn d
 void replica_change_member(struct replica *replica, const struct raft_change *change,
                            node_change_fn done, void *context);
 void replica_finish_upgrade(struct replica *replica); /* any thread */
+/* True: a leader of this version has raised the group from a level before 0.4. The group forgets that
+ * if all its replicas stop at once. Any thread. */
+bool replica_had_old_level(const struct replica *replica);
 /* A job that was run. takes. */
 void replica_job_done(struct replica_job *job);
 /* Refuses new work, answers what waits, submits nothing. It is not ticked nor polled any more; jobs

@@ -41,8 +41,10 @@ static bool gather_known(struct replica *replica, struct raft_membership *known)
         }
         news = news || member->incarnation != now->members[i].incarnation;
     }
-    if (now->level < all_read && (!keeps_level || atomic_load(&replica->finishes_upgrade))) {
-        known->level = all_read;
+    bool finalizes = !keeps_level || atomic_load(&replica->finishes_upgrade);
+    uint32_t level = finalizes ? all_read : NODE_LEVEL_OLDEST_SERVED;
+    if (now->level < level) {
+        known->level = level;
         while (known->foundation == 0) {
             known->foundation = rng_next(&replica->rng);
         }

@@ -261,6 +261,7 @@ struct replica {
     uint64_t heal_tick;                   /* when the leader last looked after its members */
     uint64_t heal_commit;                 /* what was committed then */
     atomic_bool finishes_upgrade;         /* nobody keeps the level any more; any thread */
+    atomic_bool had_old_level;
 
     struct voter_span span;
     struct entry_loss loss;
@@ -272,7 +273,7 @@ struct replica {
     uint64_t snapshot_warn_tick; /* no warning about a snapshot that does not fit before it */
     enum node_shortage shortage;
     uint64_t shortage_tick; /* since when no majority has had space */
-    uint64_t floor_bytes; /* half of snapshot_room_bytes when NODE_ROOM_NONE began; else 0 */
+    uint64_t floor_bytes;   /* half of snapshot_room_bytes when NODE_ROOM_NONE began; else 0 */
     bool follower_exhausted;
     uint64_t room_handover_tick; /* when it last tried to hand over for want of room; 0: never */
 
@@ -437,7 +438,8 @@ bool replica__loss_admits(struct replica *replica, const struct msg_frame *frame
 void replica__loss_stamp(struct replica *replica);
 void replica__loss_tick(struct replica *replica);
 /* Writes a loss marker in the background. `name` is static. */
-void replica__store_marker(struct replica *replica, const char *name, struct raft_position position);
+void replica__store_marker(struct replica *replica, const char *name,
+                           struct raft_position position);
 
 /* replica_only_voter.c */
 int replica__only_voter_recover(struct replica *replica);

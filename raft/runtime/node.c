@@ -181,6 +181,11 @@ int node_finish_upgrade(struct node *node)
     return 0;
 }
 
+bool node_had_old_level(struct node *node)
+{
+    return replica_had_old_level(node->replica);
+}
+
 static void ignore_result(void *context, int error)
 {
     (void)context;
@@ -566,6 +571,7 @@ void node_fill_status(struct node *node, struct msg_status_response *out)
     out->level = status.raft.membership.level;
     out->reads_level = NODE_LEVEL_NEWEST;
     out->keeps_level = node->options.keeps_level;
+    out->had_old_level = node_had_old_level(node);
     node_attention_text(&status, out->attention, sizeof(out->attention));
     fill_disk(node, out);
     if (node->status_hook != NULL) {

@@ -78,6 +78,8 @@ void node_suggest_address(struct node *node, uint64_t id, const char *address);
 /* Lets the group's level rise to what all members read, whoever keeps it. ERR_NOT_LEADER. It is done
  * when a later status says so: this leader may lose its office before. Any thread. */
 int node_finish_upgrade(struct node *node) MUST_USE;
+/* See replica_had_old_level. */
+bool node_had_old_level(struct node *node);
 
 /* A copy of the newest published status; any thread, no waiting. */
 void node_status(struct node *node, struct node_status *out);

@@ -41,7 +41,7 @@ mv "$work"/data/* "$work"
 echo "== data directories"
 start_cluster
 check_rows "in the data directories"
-json '[g["state"] for g in o["groups"]] == ["done"] * 3' "$ctl" upgrade status
+until_true 30 is_finalized || fail "the cluster does not finalize by itself"
 expect 0 "alice & orders" "$ctl" user list
 expect 0 "orders/" "$ctl" quota list
 

@@ -48,7 +48,7 @@ tar xzf "$archive" -C "$work" --no-same-owner
 
 echo "== the node's directory"
 start_node
-json 'all(g["state"] == "done" and g["level"] > 11 for g in o["groups"])' "$ctl" upgrade status
+until_true 30 is_finalized || fail "the node does not finalize by itself"
 check_rows expected.jsonl "in the node's directory"
 check_wide_keys 0 2999 3000 "in the node's directory"
 expect 0 "alice & orders" "$ctl" user list

@@ -33,7 +33,7 @@ tar xzf "$here/released/0.1.0.tgz" -C "$work" --strip-components=1
 LC_ALL=C sort "$work/expected.jsonl" -o "$work/expected.jsonl"
 for _ in 1 2; do # the second start opens what the first one wrote
     servers "$bin"
-    json '[g["state"] for g in o["groups"]] == ["done"] * 3' "$ctl" upgrade status
+    until_true 30 is_finalized || fail "the cluster does not finalize by itself"
     same_rows "$work/expected.jsonl"
     expect 0 "" "$ctl" put later value --ttl=1h
     expect 0 "" "$ctl" move --wait 0 2

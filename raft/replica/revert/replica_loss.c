@@ -618,7 +618,7 @@ bool replica__loss_admits(struct replica *replica, const struct msg_frame *frame
     case RAFT_MSG_SNAPSHOT_REPLY:
     case RAFT_MSG_READ_INDEX:
     case RAFT_MSG_READ_INDEX_REPLY:
-    case RAFT_MSG_FINISH_UPGRADE:
+    case RAFT_MSG_HAD_OLD_LEVEL:
         break;
     }
     return true;

@@ -54,6 +54,10 @@ sys.exit(0 if eval(sys.argv[1]) else 1)' "$expression" <"$work/out" || fail "not
 }
 # refuses command...: it does not succeed.
 refuses() { ! "$@"; }
+is_finalized() {
+    "$ctl" upgrade status --json | python3 -c 'import json, sys
+sys.exit({(g["state"], g["level"] > 11) for g in json.load(sys.stdin)["groups"]} != {("done", True)})'
+}
 until_true() { # SECONDS command...
     local end=$((SECONDS + $1))
     shift

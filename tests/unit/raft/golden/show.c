@@ -125,7 +125,7 @@ void show_message(struct buf *out, const struct raft_message *message)
     case RAFT_MSG_VOTE_REPLY:
     case RAFT_MSG_READ_INDEX:
     case RAFT_MSG_READ_INDEX_REPLY:
-    case RAFT_MSG_FINISH_UPGRADE:
+    case RAFT_MSG_HAD_OLD_LEVEL:
     case RAFT_MSG_TIMEOUT_NOW:
         break;
     }

@@ -1,5 +1,5 @@
-/* A group whose stored level is below 0.4 serves only after it has raised that level, and finalizes
- * by itself. Every replica here would otherwise keep its level. */
+/* A group whose stored level is below 0.4 serves only after it has raised that level, and its
+ * replicas report that they did. Every replica here would otherwise keep its level. */
 #include "first_release_disk.h"
 #include "raft/replica/replica.h"
 
@@ -36,6 +36,14 @@ static void assert_settles_at(struct harness *harness, uint32_t level)
             assert_int_equal(level_of(harness, slot), level);
             assert_true(kv_holds(harness, slot, "key", "value"));
         }
+    }
+}
+
+static void assert_all_report(struct harness *harness, bool had_old_level)
+{
+    assert_settles_at(harness, NODE_LEVEL_V0_4);
+    for (uint32_t slot = 0; slot < MEMBERS; slot++) {
+        assert_true(replica_had_old_level(harness_replica(harness, slot)) == had_old_level);
     }
 }
 
@@ -88,13 +96,16 @@ static void test_leader_raises_the_level_before_it_serves(void **state)
         uint32_t refusal_count = 0;
         assert_true(harness_run_until(harness, has_serving_leader, &refusal_count, LIMIT_NS));
         assert_true(refusal_count > 0);
+        assert_all_report(harness, true);
+        replica_finish_upgrade(
+            harness_replica(harness, (uint32_t)harness_wait_leader(harness, LIMIT_NS)));
         assert_settles_at(harness, NODE_LEVEL_NEWEST);
         harness_destroy(harness);
     }
 }
 
 /* The replica that raised the level restarts before the dead one returns. */
-static void test_dead_member_delays_only_the_finalization(void **state)
+static void test_report_survives_a_rolling_restart(void **state)
 {
     (void)state;
     for (uint64_t seed = 0; seed < (uint64_t)SEEDS * OLD_LEVEL_COUNT; seed++) {
@@ -106,22 +117,9 @@ static void test_dead_member_delays_only_the_finalization(void **state)
             assert_settles_at(harness, NODE_LEVEL_V0_4);
         }
         assert_int_equal(harness_start(harness, LAST), 0);
-        assert_settles_at(harness, NODE_LEVEL_NEWEST);
+        assert_all_report(harness, true);
         harness_destroy(harness);
     }
-}
-
-static void test_removal_of_a_dead_member_finalizes(void **state)
-{
-    (void)state;
-    struct harness *harness = start_without_the_last(1, NODE_LEVEL_V0_3);
-    struct kv_ask change = {0};
-    harness_change_member(harness, (uint32_t)harness_wait_leader(harness, LIMIT_NS), RAFT_REMOVE,
-                          LAST + 1, kv_ask_changed, &change);
-    assert_true(kv_ask_wait(harness, &change, LIMIT_NS));
-    assert_int_equal(change.error, 0);
-    assert_settles_at(harness, NODE_LEVEL_NEWEST);
-    harness_destroy(harness);
 }
 
 static void test_member_of_0_4_follows_until_it_is_upgraded(void **state)
@@ -131,8 +129,9 @@ static void test_member_of_0_4_follows_until_it_is_upgraded(void **state)
     harness_set_reads(harness, LAST, NODE_LEVEL_V0_4);
     assert_int_equal(harness_start(harness, LAST), 0);
     assert_settles_at(harness, NODE_LEVEL_V0_4);
+    assert_false(replica_had_old_level(harness_replica(harness, LAST)));
     harness_set_reads(harness, LAST, NODE_LEVEL_NEWEST);
-    assert_settles_at(harness, NODE_LEVEL_NEWEST);
+    assert_all_report(harness, true);
     harness_destroy(harness);
 }
 
@@ -151,7 +150,7 @@ static void test_member_of_an_earlier_version_is_refused(void **state)
 }
 
 /* Its disk says nothing about the group, which an operator may have finalized to 0.4 since. */
-static void test_outdated_disk_does_not_finalize_a_group_at_0_4(void **state)
+static void test_outdated_disk_causes_no_report(void **state)
 {
     (void)state;
     struct harness *harness = start_without_the_last(1, NODE_LEVEL_V0_3);
@@ -159,7 +158,7 @@ static void test_outdated_disk_does_not_finalize_a_group_at_0_4(void **state)
         harness_crash(harness, slot, FAKE_CRASH_KEEP);
     }
     harness_start_all(harness);
-    assert_settles_at(harness, NODE_LEVEL_V0_4);
+    assert_all_report(harness, false);
     harness_destroy(harness);
 }
 
@@ -167,11 +166,10 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_leader_raises_the_level_before_it_serves),
-        cmocka_unit_test(test_dead_member_delays_only_the_finalization),
-        cmocka_unit_test(test_removal_of_a_dead_member_finalizes),
+        cmocka_unit_test(test_report_survives_a_rolling_restart),
         cmocka_unit_test(test_member_of_0_4_follows_until_it_is_upgraded),
         cmocka_unit_test(test_member_of_an_earlier_version_is_refused),
-        cmocka_unit_test(test_outdated_disk_does_not_finalize_a_group_at_0_4),
+        cmocka_unit_test(test_outdated_disk_causes_no_report),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
