@@ -130,6 +130,8 @@ class Transactions(unittest.TestCase):
             self.cluster.ctl("put", key, decision).check_returncode()
             self.cluster.ctl_as_gateway("put", "--hex", f"redis:0:{key}".encode().hex(), intent.hex()).check_returncode()
             self.assertEqual(self.first("GET", key), expected)
+            # After a rollback, the old gateway must find no decision that it could commit.
+            self.assertEqual(self.cluster.ctl("get", key).returncode == 0, decision == "committed")
             self.cluster.ctl("delete", key).check_returncode()
             self.assertEqual(self.second("GET", key), expected)
 

@@ -1,8 +1,9 @@
 /* See intents.h. A reader of an intent writes the new value if the decision says "committed", and
- * otherwise the old one. That write is conditional on the intent and on the decision.
+ * otherwise the old one. That write is conditional on the intent and on the decision. It deletes a
+ * pending decision, so that a gateway of 0.3 that still runs cannot commit the remaining intents.
  *
  * `restore` resolves intents itself, but `load` and older versions of shardctl copy them, before or after
- * their decision. So no decision is ever deleted here.
+ * their decision. So a decision that says "committed" is never deleted here.
  *
  * Resolving an intent needs permission on the commit's lowest key. */
 #include "gateway/redis/storage/legacy/intents.h"
@@ -107,7 +108,7 @@ static void resolve_window(struct tx *tx, const struct tx_list *window, bool *ma
     struct decision decision = await_decision(window->items[0]);
     const struct skv_result *ttls = tx__read_heads(tx, window, SKV_TTL, NULL);
     struct intent_value outcomes[WINDOW_INTENTS];
-    struct txn_step steps[1 + 2 * WINDOW_INTENTS];
+    struct txn_step steps[2 + 2 * WINDOW_INTENTS];
     steps[0] =
         (struct txn_step){.kind = TXN_IF_VERSION, .key = decision.key, .version = decision.version};
     uint64_t versions[WINDOW_INTENTS];
@@ -119,8 +120,12 @@ static void resolve_window(struct tx *tx, const struct tx_list *window, bool *ma
         steps[1 + 2 * i] = tx__version_step(entry);
         steps[2 + 2 * i] = tx__head_step(entry, outcomes[i].object, outcomes[i].ttl_ms);
     }
+    size_t step_count = 1 + 2 * count;
+    if (decision.version != 0 && !decision.committed) {
+        steps[step_count++] = (struct txn_step){.kind = TXN_DELETE, .key = decision.key};
+    }
     if (*may_write) {
-        struct skv_command command = tx__pack(tx, steps, 1 + 2 * count);
+        struct skv_command command = tx__pack(tx, steps, step_count);
         struct skv_result result;
         command.timeout_ms = TX_REPAIR_TIMEOUT_MS;
         int code = store_run(tx->store, &command, 1, &result);
