@@ -10,8 +10,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define GATEWAY_ADVICE                                                                             \
-    "copy them with 'shardctl backup', 'shardkv-redis export' or an etcd client"
+#define GATEWAY_ADVICE "copy them with 'shardctl backup', 'shardkv-redis export' or an etcd client"
 
 static int export_all(struct exporter *exporter)
 {
@@ -104,6 +103,7 @@ int ctl_export(struct ctl *ctl, int argc, char **argv)
     bool keys_only = false;
     bool internal = false;
     bool per_shard = false;
+    bool consistent = false;
     const char *format = "jsonl";
     const char *confirm = "auto";
     const struct flag rows[] = {
@@ -122,6 +122,8 @@ int ctl_export(struct ctl *ctl, int argc, char **argv)
          "Verify the rows against a second replica's checksum. auto: verify when possible, "
          "except with --prefix or --keys-only. always: fail if verification is impossible. "
          "never: do not verify."},
+        {"consistent", FLAG_BOOL, &consistent, 0, 0, false, NULL, NULL,
+         "Has no effect: without --per-shard, an export always reads one cluster snapshot."},
         {"per-shard", FLAG_BOOL, &per_shard, 0, 0, false, NULL, NULL,
          "Read each shard separately, not from one cluster snapshot. Transactions may be split."},
     };
@@ -131,11 +133,12 @@ int ctl_export(struct ctl *ctl, int argc, char **argv)
                     "shardctl export --prefix=orders/ --keys-only",
         .summary = "export rows as JSON Lines",
         .usage = "",
-        .details = "The output can be imported with 'shardctl load'. All rows come from one "
-                   "consistent snapshot\n"
-                   "of the cluster, even while shards move. Each transaction is included "
-                   "completely or not at all.\n"
-                   "The rows of the Redis and etcd gateways are omitted. Only you can read the file.",
+        .details =
+            "The output can be imported with 'shardctl load'. All rows come from one "
+            "consistent snapshot\n"
+            "of the cluster, even while shards move. Each transaction is included "
+            "completely or not at all.\n"
+            "The rows of the Redis and etcd gateways are omitted. Only you can read the file.",
         .flags = rows,
         .flag_count = sizeof(rows) / sizeof(rows[0]),
     };
@@ -151,6 +154,8 @@ int ctl_export(struct ctl *ctl, int argc, char **argv)
                                     .per_shard = per_shard};
         if (strcmp(format, "jsonl") != 0) {
             code = ctl_usage(ctl, "--format=%s: only jsonl is supported", format);
+        } else if (consistent && per_shard) {
+            code = ctl_usage(ctl, "--consistent and --per-shard are mutually exclusive");
         } else if (!internal && gateway_keys_find(exporter.prefix) != NULL) {
             code = ctl_usage(ctl, "--prefix selects only a gateway's rows; " GATEWAY_ADVICE
                                   ", or add --internal to inspect them");
