@@ -11,7 +11,6 @@
  *   {mapreduce}done/ID/PHASE/NUMBER  the run that counts, with its counters; of a map task also what it was, and which
  *                                    worker has its sorted runs
  *   {mapreduce}moment/ID/snapshot    the cluster snapshot from which rows are read (mapreduce/job_snapshot.h)
- *   {mapreduce}moment/ID/GROUP       the same for one group, where there is no cluster snapshot (mapreduce/moments.h)
  *   {mapreduce}log/ID/...            errors, and what user code wrote to standard error
  *   {mapreduce}ended/ID              outcome and totals
  *   {mapreduce}clean/ID              rows and files are still to be deleted; the value: the folder they are in, if any

@@ -154,7 +154,9 @@ static bool may_fit_in_parts(const struct skv_result *result)
 static void on_result(void *context, const struct skv_result *result)
 {
     struct attempt *attempt = context;
+    /* UNSUPPORTED: a server of 0.4.0 leads a group that was never finalized. */
     bool is_declined = result->code == CLIENT_SHARD_RANGE || result->code == SKV_INVALID ||
+                       result->code == SKV_UNSUPPORTED ||
                        (attempt->as_parts && may_fit_in_parts(result));
     if (result->outcome == SKV_NOT_DONE && is_declined) {
         fall_back(attempt, result);

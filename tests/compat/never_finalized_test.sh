@@ -16,7 +16,8 @@ if [ "${2:-}" != inside ]; then
     exec "${isolated[@]}" "$0" "$1" inside
 fi
 ip link set lo up
-released=$(dirname "$0")/released
+here=$(dirname "$0")
+released=$here/released
 old=$SHARDKV_OLD_BIN_DIR
 # shellcheck source-path=SCRIPTDIR source=../support/cluster/servers.sh
 . "$(dirname "$0")/../support/cluster/servers.sh"
@@ -36,14 +37,8 @@ save_rows() { # FILE
     sed 's/,"ttl_ms":[0-9]*//' "$work/rows" | grep -v '"key":"counter"' | LC_ALL=C sort >"$1"
 }
 
-# shellcheck disable=SC2317  # called by until_true
-has_states() { # STATE...: of the controllers and both groups
-    "$ctl" upgrade status --json |
-        python3 -c 'import json, sys; sys.exit([g["state"] for g in json.load(sys.stdin)["groups"]] != sys.argv[1:])' "$@"
-}
-
 begin() { # ARCHIVE CLUSTER PORT_PREFIX LEVEL
-    port_prefix=$3
+    port_prefix=$3 level=$4
     SHARDKV_CONTROLLERS=$(address 0 1)
     export SHARDKV_CLUSTER=$2 SHARDKV_CONTROLLERS
     mkdir "$work/archive"
@@ -59,7 +54,7 @@ begin() { # ARCHIVE CLUSTER PORT_PREFIX LEVEL
 }
 
 finish() {
-    until_true 60 has_states "done" "done" "done" || fail "the cluster does not finalize by itself"
+    until_true 60 is_finalized || fail "the cluster does not finalize by itself"
     until_true 60 "$ctl" wait --timeout=5s || fail "a migration does not finish"
     save_rows "$work/after"
     cmp "$work/before" "$work/after" || fail "the rows differ"
@@ -100,9 +95,12 @@ roll() {
         until_true 30 "$old/shardctl" member promote 1 $id || fail "replica $id does not become a voter"
     done
     for name in "$@"; do
+        json "max(g['level'] for g in o['groups']) <= 11" "$ctl" upgrade status # a server still runs 0.4.0
         restart "$name"
         # The new version leads while the other replicas still run 0.4.0.
         [ "$name" != g1-2 ] || until_true 30 "$ctl" transfer 1 --to=2 || fail "replica 2 does not lead"
+        # 0.1.0 has no transactions. Some of these have two shards in one group.
+        for id in $(seq $((level > 0 ? 6 : 0))); do expect 0 "" "$ctl" txn "delete none" "delete none$id"; done
         for id in 2 1; do
             expect 0 "" "$ctl" move --wait 0 $id
             expect 0 "" "$ctl" append counter x
@@ -128,6 +126,19 @@ until_true 60 "$ctl" wait --timeout=5s || fail "the shard does not arrive"
 json 'o["owners"][0] == 2' "$ctl" query
 restart g2
 restart ctl
+finish
+
+echo "== the history has as many configs as 0.3.0 allows"
+begin 0.2.0/cluster.tgz compat 276 9
+end g1 TERM
+end g2 TERM
+expect 0 "" env PYTHONPATH="$here/../support/python:$here/../integration/ordered" \
+    /usr/bin/python3 -B "$here/lengthen_history.py" "$SHARDKV_CONTROLLERS" 65535
+expect 1 "maximum" "$old/shardctl" move --force 0 2
+end ctl TERM
+for name in ctl g1 g2; do run "$bin" $name; done
+expect 0 "" "$ctl" move --wait --timeout=60s 0 2
+json 'o["number"] > 65535 and o["owners"][0] == 2' "$ctl" query
 finish
 
 echo "== a rolling restart at the level of 0.1.0, the controller last"

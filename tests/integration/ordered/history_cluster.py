@@ -25,11 +25,32 @@ def controller_methods():
             for method in pool.FindServiceByName("shardkv.v1.Controller").methods}
 
 
-class HistoryCluster(Cluster):
-    def __init__(self, bin_dir=BIN_DIR, **options):
-        super().__init__(bin_dir, groups=(), shards=4, **options)
+class Controller:
+    def __init__(self, address):
         self.methods = controller_methods()
-        self.channel = grpc.insecure_channel(self.controllers, OPTIONS)
+        self.channel = grpc.insecure_channel(address, OPTIONS)
+
+    def call(self, method, **fields):
+        request, response = self.methods[method]
+        stub = self.channel.stream_stream(f"/shardkv.v1.Controller/{method}", request.SerializeToString, response.FromString)
+        return next(stub(iter([request(**fields)]), timeout=60, wait_for_ready=True))
+
+    def latest(self):
+        return self.call("Query", latest=True).config
+
+    def jump(self, number):
+        """Replaces the history with one that repeats the newest config up to `number`."""
+        first, last = self.latest(), self.latest()
+        last.number = number
+        last.sources[:] = last.owners
+        answer = self.call("Restore", configs=[first, last], replaces=first.number, keeps_ranges=True)
+        assert answer.config_number == number, answer
+
+
+class HistoryCluster(Cluster, Controller):
+    def __init__(self, bin_dir=BIN_DIR, **options):
+        Cluster.__init__(self, bin_dir, groups=(), shards=4, **options)
+        Controller.__init__(self, self.controllers)
 
     def start_controller(self):
         self.controller.start()
@@ -52,24 +73,8 @@ class HistoryCluster(Cluster):
         shutil.rmtree(destination, ignore_errors=True)
         shutil.copytree(source, destination)
 
-    def call(self, method, **fields):
-        request, response = self.methods[method]
-        stub = self.channel.stream_stream(f"/shardkv.v1.Controller/{method}", request.SerializeToString, response.FromString)
-        return next(stub(iter([request(**fields)]), timeout=60, wait_for_ready=True))
-
-    def latest(self):
-        return self.call("Query", latest=True).config
-
     def shard_of(self, group):
         return list(self.latest().owners).index(group)
-
-    def jump(self, number):
-        """Replaces the history with one that repeats the newest config up to `number`."""
-        first, last = self.latest(), self.latest()
-        last.number = number
-        last.sources[:] = last.owners
-        answer = self.call("Restore", configs=[first, last], replaces=first.number, keeps_ranges=True)
-        assert answer.config_number == number, answer
 
     def lengthen(self, count):
         """Adds configs that move nothing."""

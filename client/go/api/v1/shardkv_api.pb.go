@@ -303,7 +303,6 @@ func (InteractResponse_State) EnumDescriptor() ([]byte, []int) {
 	return file_shardkv_api_proto_rawDescGZIP(), []int{30, 0}
 }
 
-// Servers before 0.4 ignore the two options, and return the current value.
 type GetRequest struct {
 	state         protoimpl.MessageState
 	sizeCache     protoimpl.SizeCache
@@ -2034,7 +2033,7 @@ type ScanResponse struct {
 	Entries []*Entry `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
 	// The position after the last entry of this response.
 	Cursor []byte `protobuf:"bytes,2,opt,name=cursor,proto3" json:"cursor,omitempty"`
-	// Up to the cursor, this call has read each shard as of one moment. Servers before 0.4 never set it.
+	// Up to the cursor, this call has read each shard as of one moment.
 	Unchanged bool `protobuf:"varint,3,opt,name=unchanged,proto3" json:"unchanged,omitempty"`
 }
 

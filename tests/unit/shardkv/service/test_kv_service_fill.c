@@ -2,13 +2,14 @@
 #include "support/keywords.h"
 #include "unit/shardkv/service/kv_service_fixture.h"
 
-#include "server/auth/auth.h"
 #include "base/crc32c.h"
 #include "base/rng.h"
 #include "proto/fill_rows.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
 #include "proto/version_floor.h"
+#include "shardkv/machine/keys.h"
+#include "server/auth/auth.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -186,6 +187,43 @@ static void test_rows_after_a_floor_have_higher_versions(void **state)
     assert_int_equal(service_get(fixture, key, value).version, floor + 1);
 }
 
+static bool next_placeholder(void *context, struct store_row *out)
+{
+    bool *is_first = context;
+    bool has_row = *is_first;
+    *is_first = false;
+    *out = (struct store_row){.key = key_deletes_numbered(), .value = BYTES_EMPTY};
+    return has_row;
+}
+
+/* At the level of 0.2.0, a leader logged a floor as a FILL that claims rows and has none. */
+static void test_a_floor_in_an_old_log_is_replayed(void **state)
+{
+    const uint64_t floor = VERSION_FLOOR_MAX - 10;
+    struct service_fixture *fixture = *state;
+    char key[16];
+    char value[64];
+    uint32_t shard = shard_of_tag(key, true);
+    assert_int_equal(
+        service_propose(fixture, &(struct kv_command){.kind = KV_COMMAND_NUMBER_DELETES}), 0);
+    struct buf table = {0};
+    assert_int_equal(fixture->store.ops->table_make(fixture->store.store, next_placeholder,
+                                                    &(bool){true}, &table),
+                     0);
+    const struct kv_command command = {.kind = KV_COMMAND_FILL,
+                                       .shard = shard,
+                                       .number = 1,
+                                       .row_count = floor,
+                                       .rows = buf_view(&table)};
+    assert_int_equal(service_propose(fixture, &command), 0);
+    buf_deinit(&table);
+    assert_int_equal(kv_machine_shard_version(fixture->machine, shard), floor);
+    assert_int_equal(kv_machine_shard_version(fixture->machine, shard ^ 2), 0);
+    assert_true(fill_letters(fixture, "a", bytes_of_string("new")).same);
+    memcpy(key + strlen(key), "a", 2);
+    assert_int_equal(service_get(fixture, key, value).version, floor + 1);
+}
+
 /* With a service of its own, under these. */
 static void assert_one_by_one(bool audit_writes, bool quota)
 {
@@ -237,6 +275,7 @@ int main(void)
         SERVICE_TEST(test_wrong_rows_are_refused_with_what_would_be_right),
         SERVICE_TEST(test_the_most_that_may_come_fits_the_log),
         SERVICE_TEST(test_rows_after_a_floor_have_higher_versions),
+        SERVICE_TEST(test_a_floor_in_an_old_log_is_replayed),
         cmocka_unit_test(test_no_row_gets_past_a_quota_or_the_audit_log),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
