@@ -33,7 +33,7 @@ from pathlib import Path
 sys.dont_write_bytecode = True
 
 import report  # noqa: E402
-from sections import SECTIONS  # noqa: E402
+from sections import SECTIONS, take_turns  # noqa: E402
 from workloads import KEYS  # noqa: E402
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -66,12 +66,7 @@ def measure(name, args):
     section = {"title": title, "peer": peer, "setup": describe_setup(args), "load_average": os.getloadavg()[0], "rows": []}
     with contextlib.ExitStack() as stack:
         for label, unit, *measurements in rows(stack, args):
-            row = {"label": label, "unit": unit, "shardkv": [], "peer": []}
-            turns = list(zip(("shardkv", "peer"), measurements, strict=True))
-            for _ in range(args.rounds):
-                for side, measurement in turns:
-                    row[side].append(measurement())
-                turns.reverse()
+            row = take_turns(label, unit, *measurements, rounds=args.rounds)
             section["rows"].append(row)
             print(f"{name}, {time.monotonic() - began:.0f} s: {label}: speedup {report.spread(report.speedups(row))}", flush=True)
     return section

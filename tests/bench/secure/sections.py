@@ -45,6 +45,17 @@ class Pair:
         return label, unit, lambda: self.measure(ours, workload), lambda: self.measure(peer, peer_workload or workload)
 
 
+def take_turns(label, unit, *measurements, rounds):
+    """Measures a row. The system that goes first changes with each round."""
+    row = {"label": label, "unit": unit, "shardkv": [], "peer": []}
+    turns = list(zip(("shardkv", "peer"), measurements, strict=True))
+    for _ in range(rounds):
+        for side, measurement in turns:
+            row[side].append(measurement())
+        turns.reverse()
+    return row
+
+
 def workloads(deployment, args):
     return Workloads(deployment, args.build, args.seconds, args.keys)
 
