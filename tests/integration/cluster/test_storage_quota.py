@@ -44,6 +44,13 @@ class StorageQuota(unittest.TestCase):
     def put(self) -> object:
         return self.db.put(self.key(), VALUE)
 
+    def put_during_failovers(self) -> None:
+        """A put stays unknown if its leader dies and the quota refuses the retry (docs/concepts/guarantees.md)."""
+        try:
+            self.put()
+        except shardkv.Unknown as error:
+            self.assertEqual(error.code, shardkv.Code.DENIED, error)
+
     def write_until_refused(self, write: Callable[[], object], pause_s: float = 0) -> None:
         with self.assertRaises(shardkv.NotDone) as caught:
             for _ in range(WRITES_MAX):
@@ -86,7 +93,7 @@ class StorageQuota(unittest.TestCase):
 
     def test_failovers_and_migrations(self) -> None:
         with ThreadPoolExecutor(3) as pool:
-            writers = [pool.submit(self.write_until_refused, self.put, 0.05) for _ in range(3)]
+            writers = [pool.submit(self.write_until_refused, self.put_during_failovers, 0.05) for _ in range(3)]
             for _ in range(4):
                 self.cluster.next_fault()
             for writer in writers:
