@@ -1,3 +1,3 @@
 skv_room(NAME server/monitor
-    USES base proto base/rpc server/auth raft/core raft/wal raft/runtime cluster/control server server/monitor/http
+    USES base proto base/rpc server/auth raft/core raft/wal raft/runtime server server/monitor/http
     LIBRARIES PkgConfig::JANSSON)

@@ -2,9 +2,10 @@
 #include "server/monitor/metrics_call.h"
 
 #include "base/threads/worker.h"
-#include "cluster/control/json_call.h"
+#include "proto/messages/messages.h"
 #include "proto/methods.h"
 
+#include <jansson.h>
 #include <stdlib.h>
 
 struct job {
@@ -16,10 +17,15 @@ static void reply(const struct job *job)
 {
     struct buf text = {0};
     job->metrics->collect(job->metrics->context, &text);
-    json_reply(job->call,
-               &(struct json_reply){.method = METHOD_ADMIN_METRICS,
-                                    .body = json_pack("{s:o}", "text", json_of_buf(&text))});
+    json_t *body = json_pack("{s:s%}", "text", (const char *)text.data, text.size);
+    char *json = json_dumps(body, JSON_COMPACT);
+    buf_clear(&text);
+    msg_json_response_encode(
+        &(struct msg_json_response){.json = bytes_of_string(json != NULL ? json : "")}, &text);
+    rpc_call_reply(job->call, &text);
     buf_deinit(&text);
+    free(json);
+    json_decref(body);
 }
 
 /* worker_job_fn */
@@ -38,17 +44,11 @@ static bool run_job(void *context, bool stopping)
 static void handle_metrics(void *context, struct rpc_call *call, struct bytes request,
                            struct blob *owner)
 {
+    (void)request;
     (void)owner;
-    struct json_request parsed = {.method = METHOD_ADMIN_METRICS};
-    int error = json_request_parse(request, &parsed);
-    json_decref(parsed.body);
-    if (error != 0) {
-        json_reply(call, &(struct json_reply){.error = error, .text = parsed.text});
-        return;
-    }
     struct job *job = mem_alloc(sizeof(*job));
     *job = (struct job){context, call};
-    error = worker_add(job->metrics->worker, run_job, job);
+    int error = worker_add(job->metrics->worker, run_job, job);
     if (error != 0) {
         free(job);
         rpc_call_fail(call, error, NULL);

@@ -220,7 +220,7 @@ class Malformed(NodesTest):
         for caller, names in ((self.node, {"Node/Probe": "from", "Node/CallBack": "address", "Node/Recover": "step",
                                            "Node/Superseded": "moved_to", "Controller/Heartbeat": "zone",
                                            "Controller/Enroll": "public_key"}),
-                              (self.admin, {"Node/Diagnostics": "file", "Admin/Metrics": "file", "Controller/ChangeNodes": "action",
+                              (self.admin, {"Node/Diagnostics": "file", "Controller/ChangeNodes": "action",
                                             "Controller/IssueCertificate": "user"})):
             for method, name in names.items():
                 self.assertEqual(caller(method, {"later": 1, name: 1}).text, f"the field '{name}' must be a string".encode(), method)

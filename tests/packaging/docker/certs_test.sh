@@ -18,8 +18,8 @@ cp -r "$live" former
 group="$(at 1),$(at 2),$(at 3)"
 export SHARDKV_CONTROLLERS=localhost:${ports[0]} SHARDKV_CLUSTER=certs
 export SHARDKV_TLS_CA=$live/ca.pem SHARDKV_TLS_CERT=$live/a.pem SHARDKV_TLS_KEY=$live/a.key
-start_replica() { start "s$1" "$bin/shardkv" --group 1 --id "$1" --peers "$(peers "$group")"; }
-start s0 "$bin/shardctrler" --id 1 --peers "1=$(at 0)" --shards 4
+start_replica() { start_server "s$1" 1 "$1" "$group"; }
+start_server s0 0 1 "$(at 0)" --shards 4
 for i in 1 2 3; do start_replica $i; done
 export SHARDKV_TLS_CERT=$live/root.pem SHARDKV_TLS_KEY=$live/root.key
 until_true 15 "$ctl" health "$(at 1)" || fail "the group does not come up"
