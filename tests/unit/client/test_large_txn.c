@@ -147,7 +147,8 @@ static const struct script scripts[] = {
     /* Only a command that was not executed may fall back to two-phase commit. */
     {GROUP, {{'T', 1, ERR_SESSION_EXPIRED, 0}}, "T", SKV_UNKNOWN, SKV_SESSION_EXPIRED, 0},
     {GROUP, {{'T', 1, ERR_INVALID, 0}}, "TGPD|FG", SKV_DONE, SKV_OK, ANY_VERSION},
-    {GROUP, {{'T', 1, ERR_UNSUPPORTED, 0}}, "T", SKV_NOT_DONE, SKV_UNSUPPORTED, 0},
+    {GROUP, {{'T', 1, ERR_UNSUPPORTED, 0}}, "TGPD|FG", SKV_DONE, SKV_OK, ANY_VERSION},
+    {AS_PARTS, {{'T', 1, ERR_UNSUPPORTED, 0}}, "TGPD|FG", SKV_DONE, SKV_OK, 0},
     {AS_PARTS, {{'T', 1, 0, 5}}, "T", SKV_DONE, SKV_OK, 5},
     {AS_PARTS, {{'T', 1, ERR_DENIED, 0}}, "T", SKV_NOT_DONE, SKV_DENIED, 0},
     {AS_PARTS, {{'T', 1, ERR_TOO_LARGE, 1}}, "TGPD|FG", SKV_DONE, SKV_OK, 0},

@@ -30,7 +30,7 @@ static struct config *config;
 static struct poller_target target;
 static struct group_poll all;
 
-/* The test thread changes a replica only inside this. */
+/* The test thread reads and changes a replica only inside this. */
 #define WITH(replica)                                                                              \
     for (int unlocked = pthread_mutex_lock(&(replica)->asked.lock); unlocked == 0;                 \
          unlocked = pthread_mutex_unlock(&(replica)->asked.lock) + 1)
@@ -163,7 +163,10 @@ static void test_poll_in_flight_keeps_the_status_and_dates_the_next_from_its_sta
     (void)state;
     ask_and_collect();
     assert_true(target.has_sizes);
-    assert_int_equal(replicas[0].instance_id, INSTANCE);
+    WITH(&replicas[0])
+    {
+        assert_int_equal(replicas[0].instance_id, INSTANCE);
+    }
     set_role(&replicas[0], "leader", 2);
     hold(&replicas[0]);
     uint64_t before_ns = now_ns();
@@ -311,7 +314,10 @@ static void test_sizes_come_from_the_previous_leader_over_the_same_connection(vo
     assert_false(poll_group(options)->has_sizes);
     const struct rpc_channel *channel = all.targets.items[1].channel;
     assert_true(poll_group(options)->has_sizes);
-    assert_true(replicas[1].request.without_sizes);
+    WITH(&replicas[1])
+    {
+        assert_true(replicas[1].request.without_sizes);
+    }
     assert_ptr_equal(all.targets.items[1].channel, channel);
     set_role(&replicas[1], "leader", 2);
     assert_false(poll_group(options)->has_sizes);
