@@ -69,8 +69,8 @@ list(JOIN background_pattern "|" background_pattern)
 
 # ctest starts tests in the order of their timeouts, so that no slow one runs alone at the end. These start before all others:
 # they are slow or run one after another, but they are declared late or have short timeouts.
-set(first_pattern "^fault[.]J" "^(docs[.]examples|cpp[.]g[+][+]|test_install|test_store_disk_errors|cluster[.]ReleasedData)$"
-    "^(go[.]Client|cluster[.]ReleasedSecureNodes|nodes[.](UpgradeFromLastRelease|OneSurvivor))$")
+set(first_pattern "^fault[.]J" "^(docs[.]examples|cpp[.]g[+][+]|test_install|test_store_disk_errors|cluster[.](ReleasedData|UpgradeNeverFinalized))$"
+    "^(go[.]Client|transactions[.]Languages|cluster[.]ReleasedSecureNodes|nodes[.](UpgradeFromLastRelease|OneSurvivor))$")
 list(JOIN first_pattern "|" first_pattern)
 
 # A change in base/ relinks every test program, which gold does three times as fast as the default linker.

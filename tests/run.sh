@@ -99,9 +99,11 @@ test_threaded() {
 
 # test_processes BUILD CTEST_SELECTION...: nodes keep the normal priority, so they too run only beside each other.
 test_processes() {
-    run_tests "$1" $((cores * 2)) "${@:2}" -LE 'threaded|normal-priority'
+    local more=0
+    [ "$tier" != integration ] || more=1 # its tests wait more than those of the full tier
+    run_tests "$1" $((cores * 2 + more)) "${@:2}" -LE 'threaded|normal-priority'
     # Three sanitized clusters of nodes overload two cores, so that health checks time out.
-    run_tests "$1" "$([ "$1" = release ] && echo $((cores + 1)) || echo "$cores")" "${@:2}" -L normal-priority
+    run_tests "$1" "$([ "$1" = release ] && echo $((cores + 1 + more)) || echo "$cores")" "${@:2}" -L normal-priority
 }
 
 fetch_tools() {

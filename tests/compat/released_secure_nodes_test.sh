@@ -77,7 +77,8 @@ rm -r "$SHARDKV_PROFILE"
 echo "== an encrypted backup"
 start_nodes
 until_true 180 "$ctl" init --join $join --token "$(cat "$work/token")" || fail "the new cluster does not start"
-expect 0 "" "$ctl" restore "$work/backup" --key-file "$work/backup.key" --timeout=30s
+# The restore rotates the CA to that of the backup, which alone takes about 45 seconds.
+seconds=180 expect 0 "" "$ctl" restore "$work/backup" --key-file "$work/backup.key" --timeout=30s
 until_true 60 "$ctl" status || fail "the restored cluster does not answer"
 check_rows "after the restore"
 for n in 1 2 3; do

@@ -30,6 +30,10 @@ def list_keys(system, build):
     return Sample(count / (time.monotonic() - began), count)
 
 
+def unbatched(system, kind):
+    return system.rate(kind, 64, "--unary", f"--via={system.deployment.controllers.split(',')[0]}")
+
+
 def native_and_redis(stack, args):
     clusters = [deployments.secure_nodes(stack, build)[1] for build in (args.build, args.other)]
     row = Pair(*(workloads(deployment, args).load() for deployment in clusters)).row
@@ -37,7 +41,7 @@ def native_and_redis(stack, args):
     yield row("scan of hashed keys", RATE, Workloads.scan)
     for kind in ("get", "put"):
         yield row(f"single {kind}, p50", MS, lambda system, kind=kind: system.latency("p50", kind, 1))
-        yield row(f"{kind}, 64 in flight, unbatched", RATE, lambda system, kind=kind: system.rate(kind, 64, "--unary"))
+        yield row(f"{kind}, 64 in flight, unbatched", RATE, lambda system, kind=kind: unbatched(system, kind))
         yield row(f"{kind}, 1,000 in flight", RATE, lambda system, kind=kind: system.rate(kind, 1000))
     yield row("single transaction across groups, p50", MS, lambda system: Sample(system.ycsb("two-groups")["p50_ns"] / 1e6))
     for deployment in clusters:

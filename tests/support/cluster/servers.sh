@@ -34,11 +34,11 @@ fail() {
     head -5 "$work/out" "$work/err" 2>/dev/null | cut -c1-400
 }
 # expect CODE TEXT command...: checks the exit code, and that the output has the keywords in TEXT, which may be empty
-# (see has_keywords). The command may take one minute.
+# (see has_keywords). The command may take one minute, or `seconds`.
 expect() {
     local want=$1 text=$2 code
     shift 2
-    timeout 60 "$@" >"$work/out" 2>"$work/err" <"${input:-/dev/null}"
+    timeout "${seconds:-60}" "$@" >"$work/out" 2>"$work/err" <"${input:-/dev/null}"
     code=$?
     [ "$code" -eq "$want" ] || fail "exit $code instead of $want: ${*:1:12}"
     [ -z "$text" ] || has_keywords "$text" "$work/out" "$work/err" || fail "does not say '$text': ${*:1:12}"
