@@ -73,6 +73,11 @@ set(first_pattern "^fault[.]J" "^(docs[.]examples|cpp[.]g[+][+]|test_install|tes
     "^(go[.]Client|transactions[.]Languages|cluster[.]ReleasedSecureNodes|nodes[.](UpgradeFromLastRelease|OneSurvivor))$")
 list(JOIN first_pattern "|" first_pattern)
 
+# Integration tests that run only in the full tier, because .ci/run may take 25 minutes. They are slow, or must run alone.
+set(deferred_tests deploy.quickstart rolling.ForwardAndBack api.Faults cluster.Rights
+    cluster.UpgradeNeverFinalized cluster.ReleasedSecureNodes nodes.AdoptionSecure nodes.RevertToOldRelease
+    transactions.Languages redis.follow etcd.restore cluster.PointInTimeExactSample shardctl.load_ingest)
+
 # A change in base/ relinks every test program, which gold does three times as fast as the default linker.
 include(CheckLinkerFlag)
 check_linker_flag(C -fuse-ld=gold SHARDKV_HAS_GOLD)
@@ -89,6 +94,9 @@ function(skv_test name tier)
     endif()
     if(SHARDKV_SANITIZE AND T_NO_SANITIZER)
         return()
+    endif()
+    if(name IN_LIST deferred_tests)
+        set(tier full)
     endif()
     skv__part_of(${name} part)
     set(labels ${tier} part:${part} ${T_LABELS})
