@@ -29,7 +29,7 @@ struct wal_reading {
     uint64_t bytes_max;
     uint64_t bytes;
     ARRAY(struct raft_entry) entries;
-    /* Payloads of entries from `batch_from` on lie in `batch` until they move to one shared blob. */
+    /* Payloads of entries from `batch_from` on are in `batch` until they move to one shared blob. */
     struct buf batch;
     size_t batch_from;
 };
