@@ -14,6 +14,7 @@
 #include "base/log/log_format.h"
 #include "base/log/log_ring.h"
 #include "base/log/log_stderr.h"
+#include "base/scope.h"
 
 #include <errno.h>
 #include <inttypes.h>
@@ -227,6 +228,9 @@ void log_event(enum log_level level, const char *event, const char *format, ...)
     memcpy(context, log_context, sizeof(context));
     struct log_sink sink = log_sink;
     pthread_mutex_unlock(&log_lock);
+    if (scope_current() != NULL) {
+        scope_label(scope_current(), context);
+    }
 
     char time[64];
     time_text(time);

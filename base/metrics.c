@@ -5,6 +5,7 @@
 
 #include "base/assert.h"
 #include "base/clock.h"
+#include "base/scope.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -22,6 +23,20 @@ static const uint64_t bounds_ns[METRIC_TIMES_BOUNDS] = {
 };
 
 static struct metric *metrics_first;
+static _Atomic uint64_t process_numbers[METRIC_NUMBERS_MAX];
+
+static void assign_slot(struct metric *metric)
+{
+    static uint32_t number_count;
+    static uint32_t histogram_count;
+    if (metric->kind == METRIC_HISTOGRAM) {
+        metric->times->slot = ++histogram_count;
+    } else {
+        metric->slot = number_count++;
+    }
+    ASSERT_CMP(number_count, <=, METRIC_NUMBERS_MAX);
+    ASSERT_CMP(histogram_count, <, METRIC_HISTOGRAMS_MAX);
+}
 
 void metric_register(struct metric *metric)
 {
@@ -35,6 +50,48 @@ void metric_register(struct metric *metric)
     metric->next = *at;
     metric->registered = true;
     *at = metric;
+    assign_slot(metric);
+}
+
+static _Atomic uint64_t *number_of(const struct metric *metric)
+{
+    struct scope *scope = scope_current();
+    return &(scope != NULL ? scope_metrics(scope)->numbers : process_numbers)[metric->slot];
+}
+
+void metric_add(struct metric *metric, uint64_t count)
+{
+    atomic_fetch_add_explicit(number_of(metric), count, memory_order_relaxed);
+}
+
+void metric_set(struct metric *metric, uint64_t value)
+{
+    atomic_store_explicit(number_of(metric), value, memory_order_relaxed);
+}
+
+uint64_t metric_get(const struct metric *metric)
+{
+    return *number_of(metric) + (scope_current() != NULL ? process_numbers[metric->slot] : 0);
+}
+
+void metric_values_reset(struct metric_values *values)
+{
+    for (size_t i = 0; i < METRIC_NUMBERS_MAX; i++) {
+        values->numbers[i] = 0;
+    }
+    for (size_t i = 0; i < METRIC_HISTOGRAMS_MAX; i++) {
+        for (size_t k = 0; k <= METRIC_TIMES_BOUNDS; k++) {
+            values->histograms[i].counts[k] = 0;
+        }
+        values->histograms[i].sum_ns = 0;
+    }
+}
+
+/* NULL: the process's own histogram counts. */
+static struct metric_times *scoped_times(const struct metric_times *times)
+{
+    struct scope *scope = times->slot != 0 ? scope_current() : NULL;
+    return scope != NULL ? &scope_metrics(scope)->histograms[times->slot] : NULL;
 }
 
 static const char *metric_kind_word(enum metric_kind kind)
@@ -52,6 +109,8 @@ static const char *metric_kind_word(enum metric_kind kind)
 
 void metric_times_add(struct metric_times *times, uint64_t ns, uint64_t count)
 {
+    struct metric_times *scoped = scoped_times(times);
+    times = scoped != NULL ? scoped : times;
     size_t i = 0;
     while (i < METRIC_TIMES_BOUNDS && ns > bounds_ns[i]) {
         i++;
@@ -90,15 +149,18 @@ void metrics_histogram(struct buf *out, const char *name, const char *labels,
                        const struct metric_times *times)
 {
     const char *comma = labels[0] != '\0' ? "," : "";
+    static const struct metric_times none;
+    const struct metric_times *scoped = scoped_times(times);
+    scoped = scoped != NULL ? scoped : &none;
     uint64_t count = 0;
     for (size_t i = 0; i < METRIC_TIMES_BOUNDS; i++) {
-        count += atomic_load_explicit(&times->counts[i], memory_order_relaxed);
+        count += times->counts[i] + scoped->counts[i];
         buf_printf(out, "%s_bucket{%s%sle=\"%g\"} %" PRIu64 "\n", name, labels, comma,
                    (double)bounds_ns[i] / (double)NS_PER_S, count);
     }
-    count += atomic_load_explicit(&times->counts[METRIC_TIMES_BOUNDS], memory_order_relaxed);
+    count += times->counts[METRIC_TIMES_BOUNDS] + scoped->counts[METRIC_TIMES_BOUNDS];
     buf_printf(out, "%s_bucket{%s%sle=\"+Inf\"} %" PRIu64 "\n", name, labels, comma, count);
-    uint64_t sum_ns = atomic_load_explicit(&times->sum_ns, memory_order_relaxed);
+    uint64_t sum_ns = times->sum_ns + scoped->sum_ns;
     char part[METRIC_NAME_BYTES_MAX];
     (void)snprintf(part, sizeof(part), "%s_sum", name);
     metrics_line(out, part, labels, (double)sum_ns / (double)NS_PER_S);

@@ -2,6 +2,8 @@
  * exposition format. Updating is one or two relaxed atomics; no lock, no allocation. The table
  * of names is fixed when the process starts; a name defined twice stops it there.
  *
+ * A scope (base/scope.h) has values of its own. Reading in a scope adds the process's values to them.
+ *
  * What has labels, or is only worked out when somebody asks, is told by its owner with
  * metrics_head and the functions behind it. */
 #ifndef BASE_METRICS_H
@@ -16,6 +18,7 @@ enum { METRIC_TIMES_BOUNDS = 17 };
 struct metric_times {
     _Atomic uint64_t counts[METRIC_TIMES_BOUNDS + 1]; /* up to each bound, and above all of them */
     _Atomic uint64_t sum_ns;
+    uint32_t slot; /* in metric_values; 0: it is not registered, and all scopes share it */
 };
 /* `count` things that took `ns` each. */
 void metric_times_add(struct metric_times *times, uint64_t ns, uint64_t count);
@@ -29,7 +32,7 @@ struct metric {
     const char *name;
     const char *help;
     enum metric_kind kind;
-    _Atomic uint64_t value;
+    uint32_t slot;              /* in metric_values */
     struct metric_times *times; /* METRIC_HISTOGRAM */
     struct metric *next;
     bool registered;
@@ -54,19 +57,17 @@ struct metric {
     }
 
 void metric_register(struct metric *metric); /* static storage; before threads start */
-static inline void metric_add(struct metric *metric, uint64_t count)
-{
-    atomic_fetch_add_explicit(&metric->value, count, memory_order_relaxed);
-}
-static inline void metric_set(struct metric *metric, uint64_t value)
-{
-    atomic_store_explicit(&metric->value, value, memory_order_relaxed);
-}
-static inline uint64_t metric_get(const struct metric *metric)
-{
-    return atomic_load_explicit(&metric->value, memory_order_relaxed);
-}
+void metric_add(struct metric *metric, uint64_t count);
+void metric_set(struct metric *metric, uint64_t value);
+uint64_t metric_get(const struct metric *metric);
 void metrics_text(struct buf *out); /* appends all that are registered; sorted by name */
+
+enum { METRIC_NUMBERS_MAX = 256, METRIC_HISTOGRAMS_MAX = 8 };
+struct metric_values {
+    _Atomic uint64_t numbers[METRIC_NUMBERS_MAX];
+    struct metric_times histograms[METRIC_HISTOGRAMS_MAX];
+};
+void metric_values_reset(struct metric_values *values);
 
 /* ---- families with labels: a head, then all of its lines, and only then the next family ---- */
 

@@ -1,9 +1,12 @@
-/* See thread.h. A new thread inherits the mask of the one that starts it. */
+/* See thread.h. A new thread inherits the mask and the scope of the one that starts it. */
 #include "base/threads/thread.h"
 
+#include "base/bytes.h"
 #include "base/clock.h"
+#include "base/scope.h"
 
 #include <signal.h>
+#include <stdlib.h>
 #include <sys/resource.h>
 #include <sys/syscall.h>
 #include <time.h>
@@ -13,15 +16,32 @@
 #define NICENESS     10
 #define LONG_TURN_NS (4 * 1000 * 1000)
 
+struct start {
+    void *(*run)(void *context);
+    void *context;
+    struct scope *scope;
+};
+
+static void *run_in_scope(void *argument)
+{
+    const struct start start = *(struct start *)argument;
+    free(argument);
+    (void)scope_enter(start.scope);
+    return start.run(start.context);
+}
+
 int thread_start(pthread_t *thread, const char *name, void *(*run)(void *context), void *context)
 {
     sigset_t all;
     sigset_t before;
     sigfillset(&all);
     pthread_sigmask(SIG_SETMASK, &all, &before);
-    int failed = pthread_create(thread, NULL, run, context);
+    struct start *start = mem_alloc(sizeof(*start));
+    *start = (struct start){run, context, scope_current()};
+    int failed = pthread_create(thread, NULL, run_in_scope, start);
     pthread_sigmask(SIG_SETMASK, &before, NULL);
     if (failed != 0) {
+        free(start);
         return ERR_BUSY;
     }
     pthread_setname_np(*thread, name);

@@ -312,7 +312,7 @@ static bool job(void *context, bool stopping)
     } else if (!stopping) {
         send_all_away(hub);
     }
-    atomic_store(&watched_keys.value, hub->watch_count);
+    metric_set(&watched_keys, hub->watch_count);
     atomic_store(&hub->watched, hub->watch_count > 0);
     pthread_mutex_lock(&hub->mutex);
     more = !stopping && (more || atomic_load(&hub->woken));
