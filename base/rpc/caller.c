@@ -182,15 +182,33 @@ void rpc_server_review_streams(struct rpc_server *server, rpc_review_fn review, 
     free(streams);
 }
 
+/* The list stays short, because scopes are reused. */
+struct rpc__server_check *rpc__server_check_of_scope(struct rpc *rpc)
+{
+    pthread_mutex_lock(&rpc->lock);
+    struct rpc__server_check *check = rpc->server_checks;
+    while (check != NULL && check->scope != scope_current()) {
+        check = check->next;
+    }
+    if (check == NULL) {
+        check = mem_calloc(1, sizeof(*check));
+        check->scope = scope_current();
+        check->next = rpc->server_checks;
+        rpc->server_checks = check;
+    }
+    pthread_mutex_unlock(&rpc->lock);
+    return check;
+}
+
 void rpc_set_server_check(struct rpc *rpc, struct rpc_guard *guard)
 {
-    atomic_store(&rpc->server_check, guard);
+    atomic_store(&rpc__server_check_of_scope(rpc)->guard, guard);
 }
 
 bool rpc__stream_check_server(struct rpc_stream *stream)
 {
     struct rpc_channel *channel = stream->channel;
-    struct rpc_guard *guard = atomic_load(&channel->rpc->server_check);
+    struct rpc_guard *guard = atomic_load(&stream->check->guard);
     uint32_t rules = rpc__guard_rules(guard);
     if (stream->turned_away || rules == 0 || rules == stream->rules) {
         return !stream->turned_away;

@@ -15,13 +15,14 @@
 void rpc_plaintext_allow(struct rpc *rpc)
 {
     ASSERT_CMP(rpc->credential_count, ==, 0);
-    rpc__routes_set_plaintext(rpc__tls_routes(rpc), true);
+    rpc__routes_add_plaintext_user(rpc__tls_routes(rpc));
 }
 
 void rpc_plaintext_forbid(struct rpc *rpc)
 {
-    rpc__routes_set_plaintext(rpc__tls_routes(rpc), false);
-    rpc__routes_end_streams(rpc__tls_routes(rpc), true, "TLS is now required");
+    if (rpc__routes_remove_plaintext_user(rpc__tls_routes(rpc))) {
+        rpc__routes_end_streams(rpc__tls_routes(rpc), true, "TLS is now required");
+    }
 }
 
 /* ---- serving ---- */

@@ -10,8 +10,9 @@
 /* From now on, when a channel cannot connect to an address, later calls to that address use the
  * other protocol. TLS is tried first. The call that could not connect fails as not sent. */
 void rpc_plaintext_allow(struct rpc *rpc);
-/* Later calls use TLS only. Outgoing plaintext streams end with ERR_UNAVAILABLE. The caller must
- * shut down the sockets that it passed to rpc_plaintext_serve. */
+/* Undoes one rpc_plaintext_allow, if there is any. After the last, later calls use TLS only, no
+ * server of `rpc` accepts plaintext, and outgoing plaintext streams end with ERR_UNAVAILABLE. The
+ * caller must shut down the sockets that it passed to rpc_plaintext_serve. */
 void rpc_plaintext_forbid(struct rpc *rpc);
 /* takes `socket`, which is connected and non-blocking, and serves it without TLS. Its callers have
  * no identity. The server must have started, and must not shut down before this returns. */

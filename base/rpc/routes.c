@@ -6,7 +6,7 @@
 #include <string.h>
 
 struct rpc__routes {
-    atomic_bool plaintext_allowed;
+    _Atomic uint32_t plaintext_user_count;
     _Atomic uint32_t end_count;
 
     pthread_mutex_t lock;
@@ -62,14 +62,23 @@ void rpc__routes_remove(struct rpc__routes *routes, struct rpc_channel *channel)
     pthread_mutex_unlock(&routes->lock);
 }
 
-void rpc__routes_set_plaintext(struct rpc__routes *routes, bool allowed)
+void rpc__routes_add_plaintext_user(struct rpc__routes *routes)
 {
-    atomic_store(&routes->plaintext_allowed, allowed);
+    atomic_fetch_add(&routes->plaintext_user_count, 1);
+}
+
+bool rpc__routes_remove_plaintext_user(struct rpc__routes *routes)
+{
+    uint32_t count = atomic_load(&routes->plaintext_user_count);
+    while (count > 0 &&
+           !atomic_compare_exchange_weak(&routes->plaintext_user_count, &count, count - 1)) {
+    }
+    return count == 1;
 }
 
 bool rpc__routes_allow_plaintext(const struct rpc__routes *routes)
 {
-    return atomic_load(&routes->plaintext_allowed);
+    return atomic_load(&routes->plaintext_user_count) > 0;
 }
 
 uint32_t rpc__routes_end_count(const struct rpc__routes *routes)

@@ -20,7 +20,9 @@ struct rpc__routes *rpc__tls_routes(const struct rpc *rpc);
 /* Lists the channel, and sets its route. */
 void rpc__routes_add(struct rpc__routes *routes, struct rpc_channel *channel);
 void rpc__routes_remove(struct rpc__routes *routes, struct rpc_channel *channel);
-void rpc__routes_set_plaintext(struct rpc__routes *routes, bool allowed);
+void rpc__routes_add_plaintext_user(struct rpc__routes *routes);
+/* Returns whether it was the last one. Does nothing if there is none. */
+bool rpc__routes_remove_plaintext_user(struct rpc__routes *routes);
 bool rpc__routes_allow_plaintext(const struct rpc__routes *routes);
 /* Ends outgoing streams with ERR_UNAVAILABLE, so that their owners open them again. */
 void rpc__routes_end_streams(struct rpc__routes *routes, bool plaintext_only, const char *reason);

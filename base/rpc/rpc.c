@@ -21,6 +21,15 @@ void rpc__batch(grpc_call *call, const grpc_op *ops, size_t count, struct rpc__t
     ASSERT_CMP(refused, ==, GRPC_CALL_OK);
 }
 
+bool rpc__cancel_if_failed(grpc_call *call, const struct scope *scope)
+{
+    if (!scope_has_failed(scope)) {
+        return false;
+    }
+    grpc_call_cancel_with_status(call, GRPC_STATUS_UNAVAILABLE, "the replica has failed", NULL);
+    return true;
+}
+
 struct rpc__queue *rpc__queue_pick(struct rpc *rpc)
 {
     uint32_t number = atomic_fetch_add_explicit(&rpc->queue_next, 1, memory_order_relaxed);
@@ -45,10 +54,11 @@ bool rpc_turn_follows(const struct rpc *rpc)
     return turn_of == rpc;
 }
 
-enum { DEFERRED_MAX = 4 };
+enum { DEFERRED_MAX = 32 };
 static _Thread_local struct deferred {
     rpc_turn_fn run;
     void *context;
+    struct scope *scope;
 } deferred[DEFERRED_MAX];
 static _Thread_local uint32_t deferred_count;
 
@@ -57,7 +67,7 @@ bool rpc_defer(rpc_turn_fn run, void *context)
     if (turn_of == NULL || deferred_count == DEFERRED_MAX) {
         return false;
     }
-    deferred[deferred_count++] = (struct deferred){run, context};
+    deferred[deferred_count++] = (struct deferred){run, context, scope_current()};
     return true;
 }
 
@@ -66,7 +76,9 @@ static void tag_run(const grpc_event *event)
     struct rpc__tag *tag = event->tag;
     uint32_t armed = atomic_load_explicit(&tag->armed, memory_order_acquire);
     ASSERT_CMP(armed, ==, 1);
+    struct scope *outer = scope_enter(tag->scope);
     tag->run(tag, event->success != 0);
+    (void)scope_enter(outer);
 }
 
 /* Does not wait. */
@@ -98,7 +110,9 @@ static bool take_the_rest(struct rpc__queue *queue)
 static void end_turn(struct rpc__queue *queue)
 {
     for (uint32_t i = 0; i < deferred_count; i++) {
+        struct scope *outer = scope_enter(deferred[i].scope);
         deferred[i].run(deferred[i].context);
+        (void)scope_enter(outer);
     }
     deferred_count = 0;
     turn_of = NULL;
@@ -272,6 +286,11 @@ void rpc_destroy(struct rpc *rpc)
     }
     for (size_t i = 0; i < rpc->credential_count; i++) {
         grpc_slice_unref(rpc->credentials[i].value);
+    }
+    while (rpc->server_checks != NULL) {
+        struct rpc__server_check *check = rpc->server_checks;
+        rpc->server_checks = check->next;
+        free(check);
     }
     if (rpc->base == NULL) {
         rpc__timers_destroy(rpc->timers);

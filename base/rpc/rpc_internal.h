@@ -9,6 +9,9 @@
  * all its callbacks, run one after the other. Fields marked (queue thread) need no lock for that
  * reason.
  *
+ * Scopes (base/scope.h). A server, call, stream or timer belongs to the scope that created it, and
+ * its callbacks run there. Once that scope has failed, a call is cancelled instead of sending.
+ *
  * Locks, outermost first: channel, then stream, then server. None is held while a callback runs. */
 #ifndef RPC_RPC_INTERNAL_H
 #define RPC_RPC_INTERNAL_H
@@ -24,6 +27,7 @@
 #include "base/rpc/plaintext.h"
 #include "base/rpc/rpc.h"
 #include "base/rpc/service.h"
+#include "base/scope.h"
 #include <grpc/grpc.h>
 #include <grpc/grpc_security.h>
 #include <grpc/support/alloc.h>
@@ -73,6 +77,7 @@ enum {
 
 struct rpc__tag {
     void (*run)(struct rpc__tag *tag, bool ok);
+    struct scope *scope; /* in which `run` runs */
     /* Stored with release before the operation starts, loaded with acquire before `run`: the core
      * orders the two threads by itself, but says so to nobody who reads only this room. */
     _Atomic uint32_t armed;
@@ -108,6 +113,10 @@ struct rpc__queue {
 void rpc__batch(grpc_call *call, const grpc_op *ops, size_t count, struct rpc__tag *tag,
                 void (*run)(struct rpc__tag *tag, bool ok));
 
+/* Cancels `call` if `scope` has failed, and returns whether it has. Both ends then see what they
+ * would after a crash: an unknown outcome. */
+bool rpc__cancel_if_failed(grpc_call *call, const struct scope *scope);
+
 /* Unary answers given by other threads while the queue's own is awake (server_call.c). */
 void rpc__answers_start(struct rpc_call *answers);
 
@@ -116,6 +125,13 @@ void rpc__answers_start(struct rpc_call *answers);
 struct rpc__timers;
 struct rpc__timers *rpc__timers_create(void);         /* gives; starts the thread */
 void rpc__timers_destroy(struct rpc__timers *timers); /* takes; every timer must be gone */
+
+/* The guard of one scope's outgoing streams. It lives as long as the rpc. */
+struct rpc__server_check {
+    struct rpc__server_check *next;
+    struct scope *scope;
+    _Atomic(struct rpc_guard *) guard; /* or NULL */
+};
 
 struct rpc {
     struct rpc__queue queues[RPC_QUEUES_MAX];
@@ -128,14 +144,14 @@ struct rpc {
     size_t credential_count;
     bool is_foreign; /* the credentials are for another system, and also sent in plaintext */
     struct rpc__timers *timers;
-    struct rpc__closer *closer;               /* NULL in a delegate */
-    _Atomic(struct rpc_guard *) server_check; /* or NULL */
+    struct rpc__closer *closer; /* NULL in a delegate */
 
     pthread_mutex_t lock;
     pthread_cond_t idle;
     uint32_t channels_open; /* not yet given to rpc_channel_destroy */
     uint32_t channels_live; /* not yet freed: open, or with a call under way */
     uint32_t servers;
+    struct rpc__server_check *server_checks;
 };
 
 #define RPC__FORWARDED_KEY "shardkv-caller-bin"
@@ -186,6 +202,7 @@ uint64_t rpc__metadata_bytes(const grpc_metadata_array *metadata);
 struct bytes rpc__metadata_find(const grpc_metadata_array *metadata, const char *key);
 /* The fixed cost of a call or stream. `caller` may be NULL. */
 uint64_t rpc__call_bytes(const grpc_metadata_array *metadata, const struct rpc__caller *caller);
+struct rpc__server_check *rpc__server_check_of_scope(struct rpc *rpc); /* of the current one */
 /* Client side, queue thread. False: the stream was cancelled (rpc_set_server_check). */
 bool rpc__stream_check_server(struct rpc_stream *stream);
 /* 0: nobody needs to be asked. */
@@ -353,6 +370,7 @@ uint64_t rpc__method_answered(struct rpc__method *method, int error, uint64_t be
 
 struct rpc_server {
     struct rpc *rpc;
+    struct scope *scope;
     struct rpc_server_options options;
     char *address;
     grpc_server *server;
@@ -505,7 +523,9 @@ struct rpc_stream {
     struct rpc_channel *channel; /* client side */
     struct rpc__connection *connection; /* client side */
     uint32_t tls_generation;            /* client side */
+    struct rpc__server_check *check;    /* client side */
     struct rpc_server *server;          /* server side */
+    struct scope *scope;
     struct rpc__method *method;
     struct rpc__queue *queue;
     struct rpc_stream_events events;
@@ -574,7 +594,7 @@ struct rpc_stream {
     struct charge unread;
 };
 
-struct rpc_stream *rpc__stream_new(struct rpc__queue *queue);
+struct rpc_stream *rpc__stream_new(struct rpc__queue *queue, struct scope *scope);
 /* Server side, queue thread: 0 when the guard lets it go on by the present rules. */
 int rpc__stream_admit(struct rpc_stream *stream, char text[RPC_ERROR_TEXT_BYTES_MAX]);
 void rpc__stream_free_unstarted(struct rpc_stream *stream); /* takes */

@@ -129,6 +129,7 @@ int rpc_server_create(struct rpc *rpc, const struct rpc_server_options *options,
     }
     struct rpc_server *server = mem_calloc(1, sizeof(*server));
     server->rpc = rpc;
+    server->scope = scope_current();
     server->options = *options;
     server->address = mem_strdup(options->address);
     server->options.address = server->address;

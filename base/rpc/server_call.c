@@ -190,6 +190,7 @@ static void answer_start(struct rpc_call *call)
 {
     grpc_op ops[4] = {0};
     size_t count = 0;
+    (void)rpc__cancel_if_failed(call->call, call->server->scope);
     if (call->reply != NULL && call->reply_encoding != NULL) {
         call->reply->data.raw.compression = GRPC_COMPRESS_GZIP;
         ops[count].data.send_initial_metadata.count = 1;
@@ -292,12 +293,14 @@ static void count_answer(struct rpc_call *call, int error)
 
 static void tell_answered(struct rpc_call *call, int error)
 {
+    struct scope *outer = scope_enter(call->server->scope);
     count_answer(call, error);
     if (call->note != NULL) {
         struct rpc_guard *guard = call->server->guard;
         guard->answered(guard->context, call->note, error);
         call->note = NULL;
     }
+    (void)scope_enter(outer);
 }
 
 void rpc_call_reply(struct rpc_call *call, struct buf *reply)
@@ -533,6 +536,8 @@ void rpc__call_post(struct rpc_server *server, struct rpc__method *method, struc
     call->server = server;
     call->method = method;
     call->queue = queue;
+    call->begin.scope = call->receive.scope = call->close.scope = call->answer.scope =
+        server->scope;
     atomic_init(&call->refs, 1);
     grpc_metadata_array_init(&call->initial);
     rpc__tag_arm(&call->begin, begin_run);
@@ -633,6 +638,7 @@ static void unknown_begin_run(struct rpc__tag *tag, bool ok)
     rpc__status_op(&ops[1], GRPC_STATUS_UNIMPLEMENTED, &unknown->failure);
     ops[2].op = GRPC_OP_RECV_CLOSE_ON_SERVER;
     ops[2].data.recv_close_on_server.cancelled = &unknown->cancelled;
+    (void)rpc__cancel_if_failed(unknown->call, unknown->server->scope);
     rpc__batch(unknown->call, ops, 3, &unknown->end, unknown_end_run);
 }
 
@@ -642,6 +648,7 @@ void rpc__unknown_post(struct rpc_server *server, struct rpc__queue *queue)
     rpc__server_hold(server);
     unknown->server = server;
     unknown->queue = queue;
+    unknown->begin.scope = unknown->end.scope = server->scope;
     grpc_call_details_init(&unknown->details);
     grpc_metadata_array_init(&unknown->initial);
     rpc__tag_arm(&unknown->begin, unknown_begin_run);

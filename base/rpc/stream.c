@@ -29,11 +29,13 @@ enum {
 
 /* --- life --- */
 
-struct rpc_stream *rpc__stream_new(struct rpc__queue *queue)
+struct rpc_stream *rpc__stream_new(struct rpc__queue *queue, struct scope *scope)
 {
     struct rpc_stream *stream = mem_calloc(1, sizeof(*stream));
     atomic_init(&stream->refs, 1);
     stream->queue = queue;
+    stream->scope = scope;
+    stream->begin.scope = stream->send.scope = stream->receive.scope = stream->end.scope = scope;
     stream->details = grpc_empty_slice();
     grpc_metadata_array_init(&stream->initial);
     grpc_metadata_array_init(&stream->trailing);
@@ -257,7 +259,8 @@ static void finish_locked(struct rpc_stream *stream)
 
 void rpc__stream_send_next_locked(struct rpc_stream *stream)
 {
-    if (!stream->started || stream->ended || stream->send_active || stream->send_broken) {
+    if (!stream->started || stream->ended || stream->send_active || stream->send_broken ||
+        rpc__cancel_if_failed(stream->call, stream->scope)) {
         return;
     }
     struct rpc__message *message = stream->queue_head;
@@ -350,7 +353,7 @@ int rpc_stream_send(struct rpc_stream *stream, struct buf *bytes)
     pthread_mutex_lock(&stream->lock);
     uint64_t queued = atomic_load_explicit(&stream->queued_bytes, memory_order_relaxed);
     if (stream->call == NULL || stream->ended || stream->send_broken || stream->finishing ||
-        stream->cancelled_here) {
+        stream->cancelled_here || rpc__cancel_if_failed(stream->call, stream->scope)) {
         error = ERR_UNAVAILABLE;
     } else if ((queued > 0 &&
                 (queued >= stream->send_bytes_max || size > stream->send_bytes_max - queued)) ||

@@ -37,7 +37,8 @@ int rpc_stream_open_vouched(struct rpc_channel *channel, const char *method, str
 {
     ASSERT(events->message != NULL);
     ASSERT(events->closed != NULL);
-    struct rpc_stream *stream = rpc__stream_new(channel->queue);
+    struct rpc_stream *stream = rpc__stream_new(channel->queue, scope_current());
+    stream->check = rpc__server_check_of_scope(channel->rpc);
     stream->channel = channel;
     rpc__channel_ref(channel);
     stream->events = *events;
@@ -66,6 +67,7 @@ int rpc_stream_open_vouched(struct rpc_channel *channel, const char *method, str
     pthread_mutex_lock(&stream->lock);
     stream->call = call;
     stream->started = true;
+    (void)rpc__cancel_if_failed(call, stream->scope);
     rpc__batch(call, ops, 3, &stream->end, rpc__stream_end_run);
     rpc__stream_receive_locked(stream);
     rpc__channel_check_stream_locked(stream);
@@ -92,6 +94,7 @@ static void accept_refuse(struct rpc_stream *stream, int error, const char *text
     rpc__failure_init(&stream->failure, stream->method->service, error, text);
     stream->failure_set = true;
     rpc__status_op(&ops[1], rpc__status_of_error(error), &stream->failure);
+    (void)rpc__cancel_if_failed(stream->call, stream->scope);
     rpc__batch(stream->call, ops, 3, &stream->end, rpc__stream_end_run);
     pthread_mutex_unlock(&stream->lock);
 }
@@ -218,7 +221,7 @@ static void accept_run(struct rpc__tag *tag, bool ok)
 void rpc__stream_post(struct rpc_server *server, struct rpc__method *method,
                       struct rpc__queue *queue)
 {
-    struct rpc_stream *stream = rpc__stream_new(queue);
+    struct rpc_stream *stream = rpc__stream_new(queue, server->scope);
     rpc__server_hold(server);
     stream->server = server;
     stream->method = method;

@@ -13,6 +13,7 @@ struct rpc_timer {
     struct rpc__timers *timers;
     void (*fire)(void *context);
     void *context;
+    struct scope *scope;
     /* Under the lock. */
     uint64_t deadline_ns;
     size_t at;
@@ -48,7 +49,9 @@ static void fire_locked(struct rpc__timers *timers, struct rpc_timer *timer)
     heap_remove(&timers->heap, timer->at);
     timers->running = timer;
     pthread_mutex_unlock(&timers->lock);
+    struct scope *outer = scope_enter(timer->scope);
     timer->fire(timer->context);
+    (void)scope_enter(outer);
     pthread_mutex_lock(&timers->lock);
     timers->running = NULL;
     if (timer->free_after_fire) {
@@ -112,6 +115,7 @@ struct rpc_timer *rpc_timer_create(struct rpc *rpc, void (*fire)(void *context),
     timer->timers = rpc->timers;
     timer->fire = fire;
     timer->context = context;
+    timer->scope = scope_current();
     timer->at = HEAP_NO_INDEX;
     pthread_mutex_lock(&rpc->timers->lock);
     rpc->timers->timer_count++;

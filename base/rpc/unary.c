@@ -149,6 +149,7 @@ static void download_overdue(void *context)
 
 static void request_start(struct rpc_request *request)
 {
+    (void)rpc__cancel_if_failed(request->call, request->tag.scope);
     grpc_op ops[6] = {0};
     ops[0].op = GRPC_OP_SEND_INITIAL_METADATA;
     rpc__channel_credentials(request->channel, request->connection, &ops[0]);
@@ -179,6 +180,7 @@ static struct rpc_request *request_create(struct rpc_channel *channel, const cha
     struct rpc_request *request = mem_calloc(1, sizeof(*request));
     atomic_init(&request->refs, handle != NULL ? 2 : 1);
     request->channel = channel;
+    request->tag.scope = request->headers_tag.scope = scope_current();
     rpc__channel_ref(channel);
     request->details = grpc_empty_slice();
     grpc_metadata_array_init(&request->initial);

@@ -127,9 +127,25 @@ static void test_probe_while_forbidden_finds_protocols_and_allows_nothing(void *
     assert_true(call_succeeds(fixture.channel));
 }
 
+static void test_plaintext_is_allowed_while_allows_exceed_forbids(void **state)
+{
+    (void)state;
+    struct rpc *rpc = fixture.secure.server_rpc;
+    rpc_plaintext_forbid(rpc);
+    rpc_plaintext_allow(rpc);
+    assert_true(rpc_server_accepts_plaintext(fixture.secure.server));
+    rpc_plaintext_allow(rpc);
+    rpc_plaintext_forbid(rpc);
+    assert_true(rpc_server_accepts_plaintext(fixture.secure.server));
+    rpc_plaintext_forbid(rpc);
+    assert_false(rpc_server_accepts_plaintext(fixture.secure.server));
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        cmocka_unit_test_setup_teardown(test_plaintext_is_allowed_while_allows_exceed_forbids,
+                                        setup, teardown),
         cmocka_unit_test_setup_teardown(test_channel_only_while_allowed_uses_plaintext, setup,
                                         teardown),
         cmocka_unit_test_setup_teardown(
