@@ -158,8 +158,9 @@ static void pause_file(int file, uint64_t pause_ns)
     }
     pthread_t thread;
     pthread_mutex_lock(&paused.mutex);
-    if (paused.files.count > 0 || (thread_start(&thread, "read-pauses", resume_files, NULL) == 0 &&
-                                   pthread_detach(thread) == 0)) {
+    if (paused.files.count > 0 ||
+        (thread_start_shared(&thread, "read-pauses", resume_files, NULL) == 0 &&
+         pthread_detach(thread) == 0)) {
         bells[file].resume_ns = clock_now_ns(clock_system()) + pause_ns;
         if (!bells[file].is_listed) {
             bells[file].is_listed = true;

@@ -28,7 +28,7 @@ enum { RESTS_TIMES = 16 }; /* as long as a piece took: several servers may share
 #define REST_MAX_NS (20 * NS_PER_MS)
 
 static struct queue *_Atomic waiting; /* of descriptors, each an int on the heap; NULL: not begun */
-static uint64_t room_bytes_min;
+static _Atomic uint64_t room_bytes_min;
 
 static bool has_room(int file)
 {
@@ -76,18 +76,24 @@ static void *run(void *queue)
     return NULL;
 }
 
-void server_unlink_gently(uint64_t reserve_bytes)
+static void start(void)
 {
     struct queue *queue = queue_create(
         (struct queue_limits){.items_max = SERVER_UNLINK_FILES_MAX, .bytes_max = UINT64_MAX});
     pthread_t thread;
-    room_bytes_min = reserve_bytes + SPARE_BYTES;
-    if (thread_start(&thread, "unlink", run, queue) != 0) {
+    if (thread_start_shared(&thread, "unlink", run, queue) != 0) {
         queue_destroy(queue);
         return;
     }
     (void)pthread_detach(thread);
     waiting = queue;
+}
+
+void server_unlink_gently(uint64_t reserve_bytes)
+{
+    static pthread_once_t once = PTHREAD_ONCE_INIT;
+    room_bytes_min = reserve_bytes + SPARE_BYTES;
+    pthread_once(&once, start);
 }
 
 static bool is_table(const char *path)

@@ -17,7 +17,7 @@ enum {
 };
 
 /* From here on it is so, while the disk has 2 GiB more free than `reserve_bytes`: where room is short, none is held
- * back. Once, at the start. */
+ * back. A later call only changes the reserve. Any thread. */
 void server_unlink_gently(uint64_t reserve_bytes);
 
 #endif

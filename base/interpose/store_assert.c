@@ -12,7 +12,7 @@
 #include <string.h>
 #include <unistd.h>
 
-static const char *store_dir = "(not opened yet)";
+static const char *_Atomic store_dir;
 
 void store_assert_set_dir(const char *dir)
 {
@@ -25,12 +25,13 @@ __attribute__((visibility("default"))) void __assert_fail(const char *assertion,
 {
     char message[VFS_PATH_BYTES_MAX + 1024];
     bool write_failed = strstr(file, "writable_file_writer") != NULL;
+    const char *dir = store_dir;
     int size = write_failed
                    ? snprintf(message, sizeof(message),
-                              "error: cannot write a file of the store %s, probably because the "
+                              "error: cannot write a file of %s%s, probably because the "
                               "disk is full; free disk space or replace the disk, then restart; "
                               "no acknowledged write is lost\n",
-                              store_dir)
+                              dir != NULL ? "the store " : "a store", dir != NULL ? dir : "")
                    : snprintf(message, sizeof(message), "error: %s:%u: %s: assertion failed: %s\n",
                               file, line, function, assertion);
     size = size < (int)sizeof(message) ? size : (int)sizeof(message) - 1;

@@ -7,6 +7,7 @@
 enum { STORE_ASSERT_EXIT = 6 }; /* the exit code for a disk failure */
 
 /* Sets the directory that the error message names. `dir` must stay valid until the process exits.
+ * NULL: the process has several stores, and the message names none.
  * The call also makes the linker take the override from the static library. */
 void store_assert_set_dir(const char *dir);
 

@@ -48,6 +48,15 @@ int thread_start(pthread_t *thread, const char *name, void *(*run)(void *context
     return 0;
 }
 
+int thread_start_shared(pthread_t *thread, const char *name, void *(*run)(void *context),
+                        void *context)
+{
+    struct scope *scope = scope_enter(NULL);
+    int error = thread_start(thread, name, run, context);
+    (void)scope_enter(scope);
+    return error;
+}
+
 void thread_give_way(void)
 {
     id_t thread = (id_t)syscall(SYS_gettid);

@@ -11,6 +11,10 @@
 int thread_start(pthread_t *thread, const char *name, void *(*run)(void *context),
                  void *context) MUST_USE;
 
+/* The same, for a thread that serves the whole process: it does not inherit the caller's scope. */
+int thread_start_shared(pthread_t *thread, const char *name, void *(*run)(void *context),
+                        void *context) MUST_USE;
+
 /* For threads whose work may wait for those that answer clients: from now on the calling one gets a tenth of a
  * processor that others want, too. It cannot be taken back. Without the right to, nothing changes. */
 void thread_give_way(void);

@@ -647,8 +647,8 @@ static int apply_command(struct kv_machine *machine, const struct sm_command *co
 static int apply(void *sm, const struct sm_batch *batch)
 {
     struct kv_machine *machine = sm;
-    int error = 0;
     kv__apply_lock(machine);
+    int error = machine->failure;
     uint32_t ordinal = 0;
     for (size_t i = 0; i < batch->count && error == 0; i++) {
         const struct sm_command *command = &batch->commands[i];

@@ -43,7 +43,7 @@ struct kv_machine_options {
     uint32_t sessions_per_shard_max; /* 0: KV_SESSIONS_PER_SHARD_MAX. Must be equal on all replicas;
                                         tests set it */
     /* This replica. When the group's majority finds that its rows are not those that the others have, the
-     * process ends (store_failure.h). 0: never, for tests. */
+     * replica stops (store_failure.h). 0: never, for tests. */
     uint64_t replica_id;
     uint64_t hash_seed; /* random, for read/last_changes.h */
     /* The table changed. On the apply thread; must not block. May be NULL. */

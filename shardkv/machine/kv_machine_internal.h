@@ -178,6 +178,7 @@ struct kv_machine {
      * replaced. */
     pthread_rwlock_t gate;
     atomic_bool replacing; /* long scans look at it and give up */
+    bool is_unloaded; /* under the gate: a restore has failed, and the store may be closed; final */
 
     struct key_index key_index; /* under apply_mutex */
     struct barrier_set barriers;

@@ -535,9 +535,9 @@ int kv__restore(void *sm, const char *dir)
     if (error == 0) {
         kv__unload(machine);
         error = replace_store(machine, files);
-    }
-    if (error == 0) {
-        error = kv__load(machine, why, sizeof(why));
+        error = error != 0 ? error : kv__load(machine, why, sizeof(why));
+        machine->is_unloaded = error != 0;
+        machine->failure = error;
     }
     if (error == 0) {
         kv__publish(machine);

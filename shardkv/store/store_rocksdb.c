@@ -76,13 +76,20 @@ int store__failed(const struct store_rocksdb *db, const char *action, char *mess
         return 0;
     }
     int error = error_of(message);
+    struct scope *scope = scope_enter(db->scope);
     log_event(LOG_ERROR, "store.failed", "action=%s error=%s path=%s reason=\"%s\"", action,
               err_name(error), db->path, message);
     if (error == ERR_CORRUPT) {
         store_failure_found(message, db->db != NULL);
     }
+    (void)scope_enter(scope);
     rocksdb_free(message);
     return error;
+}
+
+int store__refusal(const struct store_rocksdb *db)
+{
+    return scope_has_failed(db->scope) ? ERR_IO : 0;
 }
 
 uint64_t store__property(const struct store_rocksdb *db, const char *name)
@@ -132,9 +139,13 @@ static int db_write(void *store, struct store_batch *batch)
 {
     struct store_rocksdb *db = store;
     char *message = NULL;
+    int error = store__refusal(db);
+    if (error != 0) {
+        return error;
+    }
     store__end_aside(db);
     rocksdb_write(db->db, db->write, batch->batch, &message);
-    int error = store__failed(db, "write", message);
+    error = store__failed(db, "write", message);
     if (error != 0) {
         return error;
     }
@@ -198,8 +209,12 @@ static int db_checkpoint(void *store, const char *dir)
 {
     struct store_rocksdb *db = store;
     char *message = NULL;
+    int error = store__refusal(db);
+    if (error != 0) {
+        return error;
+    }
     rocksdb_checkpoint_t *checkpoint = rocksdb_checkpoint_object_create(db->db, &message);
-    int error = store__failed(db, "checkpoint", message);
+    error = store__failed(db, "checkpoint", message);
     if (error != 0) {
         return error;
     }
@@ -310,6 +325,24 @@ static int open_db(struct store_rocksdb *db, char *why, size_t why_size)
     return store__failed(db, "open", message);
 }
 
+static uint64_t unflushed_count(const struct store_rocksdb *db)
+{
+    return store__property(db, "rocksdb.num-entries-active-mem-table") +
+           store__property(db, "rocksdb.num-entries-imm-mem-tables");
+}
+
+/* RocksDB's own flush at shutdown is turned off, because a failed store must write nothing more. */
+static void close_db(struct store_rocksdb *db)
+{
+    char *message = NULL;
+    if (store__refusal(db) == 0 && unflushed_count(db) > 0) {
+        rocksdb_flush(db->db, db->flush, &message);
+    }
+    rocksdb_free(message); /* the Raft log has what was not flushed */
+    rocksdb_close(db->db);
+    db->db = NULL;
+}
+
 static int sync_parent(const char *path)
 {
     const struct vfs *vfs = vfs_system();
@@ -327,15 +360,15 @@ static int replace_files(struct store_rocksdb *db, const char *dir)
 {
     const struct vfs *vfs = vfs_system();
     bool there = false;
-    int error = vfs->exists(vfs->context, dir, &there);
+    int error = store__refusal(db);
+    error = error != 0 ? error : vfs->exists(vfs->context, dir, &there);
     if (error != 0) {
         return error;
     }
     if (!there) {
         return ERR_NOT_FOUND;
     }
-    rocksdb_close(db->db);
-    db->db = NULL;
+    close_db(db);
     error = vfs->remove_tree(vfs->context, db->old_path);
     error = error != 0 ? error : vfs->rename(vfs->context, db->path, db->old_path);
     error = error != 0 ? error : sync_parent(db->path);
@@ -344,7 +377,7 @@ static int replace_files(struct store_rocksdb *db, const char *dir)
     error = error != 0 ? error : sync_parent(dir);
     error = error != 0 ? error : vfs->remove_tree(vfs->context, db->old_path);
     if (error != 0) {
-        return error; /* final: the owner stops the process, and the next open finishes one way or
+        return error; /* final: the owner stops the replica, and the next open finishes one way or
                          the other */
     }
     char why[512];
@@ -367,9 +400,7 @@ static int db_replace(void *store, const char *dir)
 static void sample_unflushed(void *store, store_sampled_fn take, void *context)
 {
     struct store_rocksdb *db = store;
-    uint64_t count = store__property(db, "rocksdb.num-entries-active-mem-table") +
-                     store__property(db, "rocksdb.num-entries-imm-mem-tables");
-    memtable_sample_read(db->memtable_sample, count, take, context);
+    memtable_sample_read(db->memtable_sample, unflushed_count(db), take, context);
 }
 
 static uint64_t approximate_bytes(void *store, struct bytes from, struct bytes to)
@@ -460,6 +491,7 @@ static rocksdb_options_t *create_options(void)
     rocksdb_get_options_from_string(
         defaults,
         "allow_fallocate=false;"
+        "avoid_flush_during_shutdown=true;"
         "sst_partitioner_factory={id=SstPartitionerFixedPrefixFactory;length=1}",
         options, &message);
     ASSERT(message == NULL);
@@ -586,6 +618,7 @@ static void init_threads(struct store_rocksdb *db, const struct store_rocksdb_op
     rocksdb_options_set_max_background_compactions(db->options, (int)db->compaction_threads);
     rocksdb_options_set_max_subcompactions(db->options, db->compaction_threads);
     store__let_merges_rest(db);
+    store__join_pools(db);
 }
 
 int store_rocksdb_open(const char *dir, const struct store_rocksdb_options *options,
@@ -598,6 +631,7 @@ int store_rocksdb_open(const char *dir, const struct store_rocksdb_options *opti
         free(db);
         return ERR_TOO_LARGE;
     }
+    db->scope = scope_current();
     store_failure_name(dir);
     uint64_t memtable_bytes = options != NULL && options->memtable_bytes > 0
                                   ? options->memtable_bytes
@@ -665,8 +699,9 @@ void store_rocksdb_close(struct store *store)
         return;
     }
     if (db->db != NULL) {
-        rocksdb_close(db->db);
+        close_db(db);
     }
+    store__leave_pools(db);
     if (db->large_rows != NULL) {
         rocksdb_writebatch_destroy(db->large_rows);
     }

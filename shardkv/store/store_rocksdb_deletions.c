@@ -42,7 +42,8 @@ static int enable_deletions(const struct store_rocksdb *db)
 
 int store__delete_unused_files(const struct store_rocksdb *db)
 {
-    int error = disable_deletions(db);
+    int error = store__refusal(db);
+    error = error != 0 ? error : disable_deletions(db);
     return error != 0 ? error : enable_deletions(db);
 }
 
@@ -70,7 +71,8 @@ int store__set_options(const struct store_rocksdb *db, int count, const char *co
                        const char *const *values)
 {
     uint64_t failures = store__property(db, "rocksdb.background-errors");
-    int error = failures > 0 ? check_writable(db) : 0;
+    int error = store__refusal(db);
+    error = error == 0 && failures > 0 ? check_writable(db) : error;
     error = error != 0 ? error : disable_deletions(db);
     if (error != 0) {
         return error;
@@ -81,7 +83,12 @@ int store__set_options(const struct store_rocksdb *db, int count, const char *co
     if (error == 0 && store__property(db, "rocksdb.background-errors") != failures) {
         error = ERR_IO;
     }
-    /* Only the next open can tell which files are in use. */
-    return error != 0 ? store_failure_stop(error, "a write failed during a change of options")
-                      : enable_deletions(db);
+    if (error == 0) {
+        return enable_deletions(db);
+    }
+    /* Deletions stay disabled: only the next open can tell which files are in use. */
+    struct scope *scope = scope_enter(db->scope);
+    error = store_failure_stop(error, "a write failed during a change of options");
+    (void)scope_enter(scope);
+    return error;
 }

@@ -2,6 +2,7 @@
 #ifndef SHARDKV_STORE_STORE_ROCKSDB_INTERNAL_H
 #define SHARDKV_STORE_STORE_ROCKSDB_INTERNAL_H
 
+#include "base/scope.h"
 #include "base/vfs/vfs.h"
 #include "shardkv/store/store.h"
 
@@ -83,7 +84,15 @@ struct store__space {
     uint64_t resized_memtable_bytes; /* replaces memtable_bytes; 0: never resized */
 };
 
+/* A store's part in RocksDB's thread pools. store_rocksdb_threads.c guards it. */
+struct store__threads {
+    struct store_rocksdb *next; /* of the open stores */
+    bool is_short_of_space;     /* for concurrent compactions */
+    bool is_behind;             /* with its compactions */
+};
+
 struct store_rocksdb {
+    struct scope *scope; /* in which it was opened */
     char path[VFS_PATH_BYTES_MAX];
     char old_path[VFS_PATH_BYTES_MAX];
     char ingest_paths[STORE__INGEST_TABLES][VFS_PATH_BYTES_MAX];
@@ -106,6 +115,7 @@ struct store_rocksdb {
     _Atomic uint64_t read_count;        /* gets and seeks */
     _Atomic uint64_t seek_count;        /* never reset */
     uint32_t compaction_threads;
+    struct store__threads threads;
     struct store__aside aside;
     struct store__space space;
     struct memtable_sample *memtable_sample;
@@ -114,6 +124,8 @@ struct store_rocksdb {
 /* The error that `message` stands for, which is logged; 0 when there is none.
  * takes message (RocksDB's, or NULL) */
 int store__failed(const struct store_rocksdb *db, const char *action, char *message);
+/* ERR_IO if the store's scope has failed, else 0. Check it before anything that changes the files. */
+int store__refusal(const struct store_rocksdb *db);
 /* One of RocksDB's properties that are a number. */
 uint64_t store__property(const struct store_rocksdb *db, const char *name);
 
@@ -151,6 +163,13 @@ uint32_t store__merge_rests_times(uint64_t level0_tables);
 
 uint64_t store__level0_tables(const struct store_rocksdb *db);
 
+/* store_rocksdb_threads.c. A store joins before it is opened, and leaves after it is closed. */
+void store__join_pools(struct store_rocksdb *db);
+void store__leave_pools(struct store_rocksdb *db);
+void store__update_pools(struct store_rocksdb *db, bool is_short_of_space, bool is_behind);
+/* Whether another store urgently needs a compaction thread. */
+bool store__others_are_behind(const struct store_rocksdb *db);
+
 /* space/store_rocksdb_budget.c */
 struct store__disk {
     uint64_t size_bytes, free_bytes, reserve_bytes;
@@ -164,7 +183,8 @@ struct store__tuning store__current_tuning(struct store_rocksdb *db);
 /* With more files in level 0, rows go through a memtable. */
 uint64_t store__ingest_level0_max(const struct store__tuning *tuning);
 uint64_t store__write_bytes_max(void *store);
-/* Waits until the memtables and `bytes` more fit on the disk. ERR_NO_SPACE after store_space_stop. */
+/* Waits until the memtables and `bytes` more fit on the disk. ERR_NO_SPACE after store_space_stop;
+ * also returns store__refusal. */
 int store__await_space(struct store_rocksdb *db, uint64_t bytes);
 /* *barely: the rows are known to fit only as an SST file. */
 int store__await_space_for_rows(struct store_rocksdb *db, const struct store_row *const *rows,
@@ -181,7 +201,7 @@ void store__hold_pass(const struct store_rocksdb *db);
 /* RocksDB leaves the output of a canceled compaction on the disk until it next searches the
  * directory for unused files, hours later. This starts the search. */
 int store__delete_unused_files(const struct store_rocksdb *db);
-/* Use it instead of rocksdb_set_options: see store_rocksdb_deletions.c. It ends the process if any
+/* Use it instead of rocksdb_set_options: see store_rocksdb_deletions.c. It stops the replica if any
  * of RocksDB's writes fails meanwhile. */
 int store__set_options(const struct store_rocksdb *db, int count, const char *const *names,
                        const char *const *values);

@@ -2,7 +2,7 @@
  * every command waits for both; yet nobody needs it to be done before further tables have come. So it rests between
  * its rows, and the less the more tables wait. That keeps it just as fast as the writes need. While no program
  * uses the store it is in nobody's way, and does not rest. Nor does it rest while many scans seek in the files
- * that it is about to replace.
+ * that it is about to replace, or while another store of the process needs the thread.
  *
  * RocksDB's C interface has a limiter of one fixed rate only. So the rests are taken in a filter, which is shown each
  * row on the merging thread, and keeps all. A store with files of large values gets none: they would be read for it.
@@ -74,7 +74,7 @@ static void end_slice(struct merge *merge)
         store__hold_pass(merge->db);
     } else if (atomic_load(&merge->db->seek_count) - merge->seek_count >= SEEKS_PER_SLICE) {
         merge->seek_count += SEEKS_PER_SLICE;
-    } else if (times > 0 && now_ns < merge->used_until_ns) {
+    } else if (times > 0 && now_ns < merge->used_until_ns && !store__others_are_behind(merge->db)) {
         metric_add(&store_merge_rests_count, 1);
         thread_rest(times * (thread_cpu_ns() - merge->cpu_ns), REST_MAX_NS);
     }

@@ -28,6 +28,7 @@
 #include "base/metrics.h"
 #include "base/mutant.h"
 #include "base/rng.h"
+#include "base/scope.h"
 #include "base/threads/thread.h"
 #include "shardkv/store/empty_span.h"
 #include "shardkv/store/memory/cache_warmer.h"
@@ -56,6 +57,7 @@ enum {
 
 struct write_buffer {
     struct store below;
+    const struct scope *scope; /* in which it was opened */
     struct write_buffer_options options;
     struct row_cache *cache;   /* of rows that are below; NULL: none */
     struct row_pieces *pieces; /* the same in order, for scans; NULL with `cache` */
@@ -76,7 +78,7 @@ struct write_buffer {
     uint64_t below_total;  /* of those, that are below */
     bool carrying;         /* closed[0] is on its way */
     bool closing;
-    int error; /* the first failure below; final */
+    int error; /* the first failure below, or that of the scope; final */
     pthread_t thread;
 };
 
@@ -250,6 +252,10 @@ static int write_batch(struct write_buffer *buffer, struct store_batch *batch, b
 {
     note_use(buffer);
     pthread_mutex_lock(&buffer->mutex);
+    if (buffer->error == 0 && scope_has_failed(buffer->scope)) {
+        buffer->error = ERR_IO;
+        pthread_cond_broadcast(&buffer->changed);
+    }
     striped_lock_write(&buffer->gets);
     write_buffer_batch_empty(batch, buffer->error == 0 ? buffer->open : NULL);
     striped_lock_end_write(&buffer->gets);
@@ -795,6 +801,7 @@ int write_buffer_open(const struct store *below, const struct write_buffer_optio
 {
     struct write_buffer *buffer = mem_calloc(1, sizeof(*buffer));
     buffer->below = *below;
+    buffer->scope = scope_current();
     buffer->options = options != NULL ? *options : (struct write_buffer_options){0};
     if (buffer->options.table_bytes_max == 0) {
         buffer->options.table_bytes_max = STORE_MEMTABLE_BYTES_DEFAULT;

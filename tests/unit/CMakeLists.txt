@@ -47,6 +47,7 @@ set(long test_lin_random test_lin_generated test_wal_crash test_wal_damage test_
 set(full test_store_damage test_rpc_accounts)
 # These files replace functions or register metrics for the whole program, so each has its own. So has a file that defines __wrap_.
 set(alone test_rpc_grpc test_rpc_room test_server_notify test_store test_store_damage test_store_disk_errors test_store_space
+    test_store_scopes
     test_controller_plan test_metrics)
 # A file runs under the thread sanitizer if it creates threads, itself or through a fixture.
 set(creates_threads "pthread_create|thread_start|rpc_create|worker_create|node_create|exporter_open|row_readers|warms_cache"
@@ -184,6 +185,7 @@ target_link_options(test_redis_login PRIVATE
     -Wl,--wrap=store_create,--wrap=store_ref,--wrap=store_unref,--wrap=store_client,--wrap=sweeper_add_store,--wrap=sweeper_remove_store)
 target_link_options(test_agent_state PRIVATE -Wl,--wrap=vfs_system)
 target_link_libraries(test_store_disk_errors PRIVATE test-store-faults)
+target_link_libraries(test_store_scopes PRIVATE test-store-faults)
 target_link_libraries(test_controller_plan PRIVATE test-service-host)
 
 set_property(SOURCE gateway/redis/test_redis_rdb.c APPEND PROPERTY

@@ -26,6 +26,10 @@ int kv__gate_enter(struct kv_machine *machine)
         return ERR_BUSY;
     }
     kv__gate_wait(machine);
+    if (machine->is_unloaded) {
+        kv__gate_leave(machine);
+        return ERR_BUSY;
+    }
     return 0;
 }
 

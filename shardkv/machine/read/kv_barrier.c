@@ -695,7 +695,7 @@ int kv_barrier_validate(struct kv_machine *machine, const struct msg_snapshot_re
 {
     struct fetched_rows rows = {0};
     kv__gate_wait(machine);
-    int error = fetch_rows(machine, request, &rows);
+    int error = machine->is_unloaded ? ERR_BUSY : fetch_rows(machine, request, &rows);
     error = error != 0 ? error : validate(machine, request, &rows, out, values);
     for (size_t i = 0; i < rows.list.count; i++) {
         kv__row_release(machine, &rows.list.items[i]);

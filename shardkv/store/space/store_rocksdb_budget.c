@@ -201,18 +201,15 @@ static void choose_deferral(struct store_rocksdb *db, const struct store__disk *
 }
 
 /* Concurrent compactions have disjoint inputs, so together they write at most one copy of the
- * store. The C API cannot change their number, but it can resize the process's thread pool. */
-static void limit_concurrency(const struct store_rocksdb *db, const struct store__disk *disk)
+ * store. */
+static bool is_short_of_space(const struct store_rocksdb *db, const struct store__disk *disk)
 {
     if (db->compaction_threads == 1 || disk->reserve_bytes == 0) {
-        return;
+        return false;
     }
     uint64_t bytes = store__property(db, "rocksdb.live-sst-files-size") +
                      store__property(db, "rocksdb.live-blob-file-size") + disk->reserve_bytes;
-    bool has_space = !atomic_load(&db->space.is_cramped) && bytes <= disk->free_bytes / 2;
-    rocksdb_env_t *env = rocksdb_create_default_env();
-    rocksdb_env_set_background_threads(env, has_space ? (int)db->compaction_threads : 1);
-    rocksdb_env_destroy(env);
+    return atomic_load(&db->space.is_cramped) || bytes > disk->free_bytes / 2;
 }
 
 static struct store__tuning choose(struct store_rocksdb *db, const struct store__disk *disk)
@@ -316,7 +313,9 @@ bool store__tune(struct store_rocksdb *db)
     pthread_mutex_lock(&space->tuning_mutex);
     const struct store__disk disk = store__measure_disk(db);
     const struct store__tuning tuning = choose(db, &disk);
-    limit_concurrency(db, &disk);
+    uint64_t level0 = store__level0_tables(db);
+    store__update_pools(db, is_short_of_space(db, &disk),
+                        !tuning.paused && level0 > level0_trigger(&tuning));
     if (!is_same(&tuning, &space->tuning) && disk.free_bytes >= METADATA_BYTES / 2 &&
         apply(db, &tuning) == 0) {
         space->tuning = tuning;
@@ -325,7 +324,7 @@ bool store__tune(struct store_rocksdb *db)
     bool shrunk = tuning.memtable_bytes > 0 && tuning.memtable_bytes < wanted_memtable_bytes(space);
     atomic_store(&space->write_bytes_max, shrunk ? tuning.memtable_bytes : UINT64_MAX);
     pthread_mutex_unlock(&space->tuning_mutex);
-    return tuning.paused && store__level0_tables(db) >= level0_trigger(&tuning);
+    return tuning.paused && level0 >= level0_trigger(&tuning);
 }
 
 struct store__tuning store__current_tuning(struct store_rocksdb *db)
@@ -355,7 +354,7 @@ static bool fits(const struct store_rocksdb *db, uint64_t bytes)
 
 int store__await_space(struct store_rocksdb *db, uint64_t bytes)
 {
-    for (bool logged = false; !fits(db, bytes); logged = true) {
+    for (bool logged = false; store__refusal(db) == 0 && !fits(db, bytes); logged = true) {
         if (atomic_load(&db->space.stopping)) {
             return ERR_NO_SPACE;
         }
@@ -365,7 +364,7 @@ int store__await_space(struct store_rocksdb *db, uint64_t bytes)
         }
         thread_rest(50 * NS_PER_MS, 50 * NS_PER_MS);
     }
-    return 0;
+    return store__refusal(db);
 }
 
 struct row_cursor {
@@ -396,7 +395,7 @@ int store__await_space_for_rows(struct store_rocksdb *db, const struct store_row
     }
     *barely = count > 0 && !fits(db, bytes);
     if (!*barely) {
-        return 0;
+        return store__refusal(db);
     }
     struct buf table = {0}; /* built in memory, to learn the compressed size */
     if (store__table_make(db, next_row, &(struct row_cursor){rows, count}, &table) == 0) {

@@ -236,6 +236,9 @@ static void *run_compaction(void *context)
 
 static int reason_to_cancel(const struct store_rocksdb *db)
 {
+    if (store__refusal(db) != 0) {
+        return ERR_SHUTDOWN;
+    }
     return atomic_load(&db->space.stopping)                                           ? ERR_SHUTDOWN
            : atomic_load(&db->space.replacing)                                        ? ERR_BUSY
            : store__measure_disk(db).free_bytes < atomic_load(&db->space.floor_bytes) ? ERR_NO_SPACE

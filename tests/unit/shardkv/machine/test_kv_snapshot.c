@@ -225,6 +225,29 @@ static void test_kv_snapshot_arrives_whole_and_the_receiver_goes_on(void **state
     buf_deinit(&stream);
 }
 
+/* RocksDB is closed by then, and the replica's other threads live on until it is closed too. */
+static void test_kv_snapshot_that_does_not_open_leaves_a_machine_that_refuses(void **state)
+{
+    struct fixture *fixture = *state;
+    const struct state_machine *sm = &fixture->sm;
+    struct buf stream = {0};
+    char dir[128];
+    char current[128];
+    fill(fixture, 10, 100);
+    read_stream(fixture, 65536, &stream);
+    make_dir(fixture, "in", dir);
+    assert_int_equal(receive(fixture, dir, buf_view(&stream), 7777), 0);
+    path_of(fixture, "in/store/CURRENT", current);
+    assert_int_equal(truncate(current, 3), 0);
+    assert_int_equal(sm->ops->restore(sm->sm, dir), ERR_CORRUPT);
+
+    struct agreed_rows agreed;
+    assert_int_equal(kv_machine_agreed(fixture->receiver, 0, &agreed), ERR_BUSY);
+    assert_int_equal(sm->ops->flush(sm->sm), ERR_CORRUPT);
+    assert_int_equal(sm->ops->apply(sm->sm, &(struct sm_batch){.last = {1, 1}}), ERR_CORRUPT);
+    buf_deinit(&stream);
+}
+
 enum { MANY_FILES = 17000 }; /* a restore of 170 GiB leaves so many */
 
 static int checkpoint_of_many_files(void *store, const char *dir)
@@ -554,6 +577,9 @@ int main(void)
                                         set_up_fake, tear_down),
         cmocka_unit_test_setup_teardown(test_kv_snapshot_of_very_many_tables_is_made_and_taken,
                                         set_up_fake, tear_down),
+        cmocka_unit_test_setup_teardown(
+            test_kv_snapshot_that_does_not_open_leaves_a_machine_that_refuses, set_up_rocksdb,
+            tear_down),
         BOTH(test_kv_snapshot_replaces_sessions_in_memory),
         cmocka_unit_test_setup_teardown(test_kv_snapshot_received_is_durable, set_up_fake,
                                         tear_down),

@@ -4,6 +4,7 @@
 #include "shardkv/store/store_failure.h"
 
 #include "base/log.h"
+#include "base/scope.h"
 #include "server/server_main.h"
 
 #include <rocksdb/c.h>
@@ -136,6 +137,26 @@ static void test_failure_to_write_is_told_as_one_of_the_disk(void **state)
     assert_non_null(strstr(ending.words, "space"));
 }
 
+static void ignore_failure(void *context)
+{
+    (void)context;
+}
+
+static void write_behind_a_failure_among_replicas(void)
+{
+    (void)scope_enter(scope_open("replica", ignore_failure, NULL));
+    write_behind_a_failure();
+}
+
+static void test_failure_to_write_among_replicas_names_no_store(void **state)
+{
+    (void)state;
+    struct ending ending = end_of(write_behind_a_failure_among_replicas);
+    assert_ended_for_its_disk(&ending);
+    assert_keywords(ending.words, "error: & file & store & space");
+    assert_null(strstr(ending.words, "/where/it/is"));
+}
+
 /* An assertion of the real library, with the one that is linked; its files are in memory. */
 static void ask_for_a_row_that_is_not_there(void)
 {
@@ -169,6 +190,7 @@ int main(void)
         cmocka_unit_test(test_failure_found_in_the_data_is_noted_before_the_end),
         cmocka_unit_test(test_failure_of_no_disk_is_handed_back),
         cmocka_unit_test(test_failure_to_write_is_told_as_one_of_the_disk),
+        cmocka_unit_test(test_failure_to_write_among_replicas_names_no_store),
         cmocka_unit_test(test_failure_of_another_kind_aborts_and_says_which),
     };
     log_set_level(LOG_ERROR);
