@@ -2,6 +2,7 @@
 #include "shardkv/store/memory/memory_governor.h"
 
 #include "base/clock.h"
+#include "base/limits/budget.h"
 #include "base/metrics.h"
 #include "base/threads/condition.h"
 #include "base/threads/thread.h"
@@ -13,6 +14,7 @@
 #include <malloc.h>
 #include <stdatomic.h>
 #include <stdlib.h>
+#include <sys/queue.h>
 #include <time.h>
 
 #define TICK_NS (100 * NS_PER_MS)
@@ -23,6 +25,7 @@ enum {
     IDLE_CPU_SHARE = 50,     /* a process that uses less of one core is idle */
     GROWTH_BYTES = 1 << 20,  /* that cause an adjustment at once */
     PEAK_DECAY_TICKS = 512,  /* slow, so that each flush does not evict rows again */
+    CLOSING_CACHE_BYTES = 1 << 20,
     TRIM_INTERVAL_TICKS = 20 /* trimming the heap blocks allocations */
 };
 
@@ -30,45 +33,86 @@ struct memory_governor {
     _Atomic uint64_t budget_bytes; /* the plan's, for metrics */
     struct write_buffer_caches caches;
     struct store buffer, rocksdb;
-    pthread_t thread;
-    pthread_cond_t stopped;
-    pthread_mutex_t mutex; /* guards the rest */
-    bool stopping;
+    pthread_mutex_t plan_mutex; /* orders the changes of the plan; taken first */
+    /* Under process.mutex: */
+    LIST_ENTRY(memory_governor) link;
     struct memory_plan plan;
     struct memory_usage usage;
-    uint64_t resident_bytes; /* at the last adjustment */
-    uint64_t tick_count, next_trim_tick;
 };
 
-static void measure(struct memory_governor *governor)
+static struct {
+    pthread_mutex_t thread_mutex; /* held to add or remove a governor; taken first */
+    pthread_t thread;
+    pthread_cond_t emptied; /* exists while the thread does */
+    pthread_mutex_t mutex;  /* guards the rest */
+    LIST_HEAD(, memory_governor) governors;
+    uint64_t budget_bytes;   /* their sum */
+    uint64_t other_bytes;    /* the recent peak of resident memory outside all caches */
+    uint64_t resident_bytes; /* at the last adjustment */
+    uint64_t tick_count, next_trim_tick;
+} process = {.thread_mutex = PTHREAD_MUTEX_INITIALIZER, .mutex = PTHREAD_MUTEX_INITIALIZER};
+
+/* The part of `bytes` that falls to `budget_bytes` of the process's budget. */
+static int64_t share_of(int64_t bytes, uint64_t budget_bytes)
+{
+    return (int64_t)((double)bytes * ((double)budget_bytes / (double)process.budget_bytes));
+}
+
+static uint64_t measure_caches(struct memory_governor *governor)
 {
     struct memory_usage *usage = &governor->usage;
     store_rocksdb_index_bytes(&governor->rocksdb, &usage->index_bytes);
-    usage->spare_bytes = system_memory_read("").spare_bytes;
     usage->scan_bytes = row_pieces_bytes(governor->caches.scans);
     usage->cache_bytes = row_cache_stats(governor->caches.rows).bytes + usage->scan_bytes +
                          store_rocksdb_cache_bytes(&governor->rocksdb);
-    governor->resident_bytes = system_memory_resident_bytes();
-    if (governor->resident_bytes > usage->cache_bytes + usage->other_bytes) {
-        usage->other_bytes = governor->resident_bytes - usage->cache_bytes;
-    }
+    return usage->cache_bytes;
 }
 
-static void adjust(struct memory_governor *governor)
+static void set_limits(const struct memory_governor *governor, struct cache_limits limits)
 {
-    measure(governor);
-    struct cache_limits limits = memory_plan_divide(&governor->plan, &governor->usage);
     row_cache_set_limit(governor->caches.rows, limits.row_bytes);
     row_pieces_set_limit(governor->caches.scans, limits.scan_bytes);
     store_rocksdb_cache_set_limit(&governor->rocksdb, limits.block_bytes);
-    /* Evicted blocks and flushed memtables stay resident in the heap. */
-    uint64_t budget = governor->plan.sizes.budget_bytes;
-    if (governor->resident_bytes > budget - budget / 16 &&
-        governor->tick_count >= governor->next_trim_tick) {
-        (void)malloc_trim(0);
-        governor->next_trim_tick = governor->tick_count + TRIM_INTERVAL_TICKS;
+}
+
+static void adjust(void)
+{
+    int64_t spare_bytes = system_memory_read("").spare_bytes;
+    uint64_t cache_bytes = 0;
+    struct memory_governor *governor;
+    LIST_FOREACH(governor, &process.governors, link) {
+        cache_bytes += measure_caches(governor);
     }
-    governor->resident_bytes = system_memory_resident_bytes();
+    uint64_t resident = system_memory_resident_bytes();
+    if (resident > cache_bytes + process.other_bytes) {
+        process.other_bytes = resident - cache_bytes;
+    }
+    LIST_FOREACH(governor, &process.governors, link) {
+        uint64_t budget = governor->plan.sizes.budget_bytes;
+        governor->usage.other_bytes = (uint64_t)share_of((int64_t)process.other_bytes, budget);
+        governor->usage.spare_bytes = share_of(spare_bytes, budget);
+        set_limits(governor, memory_plan_divide(&governor->plan, &governor->usage));
+    }
+    /* Evicted blocks and flushed memtables stay resident in the heap. */
+    if (resident > process.budget_bytes - process.budget_bytes / 16 &&
+        process.tick_count >= process.next_trim_tick) {
+        (void)malloc_trim(0);
+        process.next_trim_tick = process.tick_count + TRIM_INTERVAL_TICKS;
+    }
+    process.resident_bytes = system_memory_resident_bytes();
+}
+
+/* With the mutex held, after a change of the governors or of a plan. */
+static void rebalance(void)
+{
+    process.budget_bytes = 0;
+    const struct memory_governor *governor;
+    LIST_FOREACH(governor, &process.governors, link) {
+        process.budget_bytes += governor->plan.sizes.budget_bytes;
+    }
+    budget_set_limit(budget_client_memory(), memory_plan_client_bytes(process.budget_bytes));
+    process.next_trim_tick = 0;
+    adjust();
 }
 
 static uint64_t process_cpu_ns(void)
@@ -78,61 +122,74 @@ static uint64_t process_cpu_ns(void)
     return (uint64_t)used.tv_sec * NS_PER_S + (uint64_t)used.tv_nsec;
 }
 
-static void *run(void *context)
+static void *run(void *unused)
 {
-    struct memory_governor *governor = context;
     uint64_t ticks = 1;
     uint64_t quiet_ticks = 0; /* for which the process has been idle */
-    pthread_mutex_lock(&governor->mutex);
-    while (!governor->stopping) {
+    pthread_mutex_lock(&process.mutex);
+    while (!LIST_EMPTY(&process.governors)) {
         uint64_t cpu_ns = process_cpu_ns();
-        condition_wait_for(&governor->stopped, &governor->mutex, ticks * TICK_NS);
+        condition_wait_for(&process.emptied, &process.mutex, ticks * TICK_NS);
         bool was_idle = process_cpu_ns() - cpu_ns < ticks * TICK_NS / IDLE_CPU_SHARE;
         quiet_ticks = was_idle ? quiet_ticks + ticks : 0;
-        governor->tick_count += ticks;
-        governor->usage.other_bytes -= governor->usage.other_bytes / PEAK_DECAY_TICKS * ticks;
+        process.tick_count += ticks;
+        process.other_bytes -= process.other_bytes / PEAK_DECAY_TICKS * ticks;
         uint64_t resident = system_memory_resident_bytes();
-        bool grew = resident > governor->resident_bytes + GROWTH_BYTES;
+        bool grew = resident > process.resident_bytes + GROWTH_BYTES;
         uint64_t interval = quiet_ticks < QUIET_TICKS ? IDLE_TICKS : QUIET_TICKS;
-        if (grew || governor->tick_count % interval < ticks) {
-            adjust(governor);
+        if (grew || process.tick_count % interval < ticks) {
+            adjust();
         }
-        uint64_t budget = governor->plan.sizes.budget_bytes;
+        uint64_t budget = process.budget_bytes;
         bool may_overrun = resident > budget / 4 && (quiet_ticks < IDLE_TICKS || resident > budget);
         ticks = grew || may_overrun ? 1 : IDLE_TICKS;
     }
-    pthread_mutex_unlock(&governor->mutex);
-    return NULL;
-}
-
-static void release(struct memory_governor *governor)
-{
-    pthread_cond_destroy(&governor->stopped);
-    pthread_mutex_destroy(&governor->mutex);
-    free(governor);
+    pthread_mutex_unlock(&process.mutex);
+    return unused;
 }
 
 int memory_governor_create(const struct memory_plan *plan, const struct store *buffer,
                            const struct store *rocksdb, struct memory_governor **out)
 {
-    struct memory_governor *governor = mem_alloc(sizeof(*governor));
-    *governor = (struct memory_governor){
-        .budget_bytes = plan->sizes.budget_bytes,
-        .plan = *plan,
-        .caches = write_buffer_caches(buffer),
-        .buffer = *buffer,
-        .rocksdb = *rocksdb,
-    };
-    condition_init(&governor->stopped);
-    pthread_mutex_init(&governor->mutex, NULL);
-    adjust(governor);
-    int error = thread_start(&governor->thread, "memory", run, governor);
-    if (error != 0) {
-        release(governor);
-        return error;
+    int error = 0;
+    pthread_mutex_lock(&process.thread_mutex);
+    pthread_mutex_lock(&process.mutex);
+    if (LIST_EMPTY(&process.governors)) {
+        process.other_bytes = 0;
+        condition_init(&process.emptied);
+        error = thread_start_shared(&process.thread, "memory", run, NULL);
     }
-    *out = governor;
-    return 0;
+    if (error == 0) {
+        struct memory_governor *governor = mem_alloc(sizeof(*governor));
+        *governor = (struct memory_governor){
+            .budget_bytes = plan->sizes.budget_bytes,
+            .plan = *plan,
+            .caches = write_buffer_caches(buffer),
+            .buffer = *buffer,
+            .rocksdb = *rocksdb,
+        };
+        pthread_mutex_init(&governor->plan_mutex, NULL);
+        LIST_INSERT_HEAD(&process.governors, governor, link);
+        rebalance();
+        *out = governor;
+    } else {
+        pthread_cond_destroy(&process.emptied);
+    }
+    pthread_mutex_unlock(&process.mutex);
+    pthread_mutex_unlock(&process.thread_mutex);
+    return error;
+}
+
+/* Empties the caches of a governor that has left. Until its store is closed they would count as
+ * memory outside the caches, and evict the rows of the other replicas. */
+static void release_share(const struct memory_governor *governor)
+{
+    set_limits(governor, (struct cache_limits){CLOSING_CACHE_BYTES, CLOSING_CACHE_BYTES,
+                                               CLOSING_CACHE_BYTES});
+    (void)malloc_trim(0);
+    process.other_bytes = (uint64_t)share_of(
+        (int64_t)process.other_bytes, process.budget_bytes - governor->plan.sizes.budget_bytes);
+    rebalance();
 }
 
 void memory_governor_destroy(struct memory_governor *governor)
@@ -140,29 +197,42 @@ void memory_governor_destroy(struct memory_governor *governor)
     if (governor == NULL) {
         return;
     }
-    pthread_mutex_lock(&governor->mutex);
-    governor->stopping = true;
-    pthread_cond_signal(&governor->stopped);
-    pthread_mutex_unlock(&governor->mutex);
-    pthread_join(governor->thread, NULL);
-    release(governor);
+    pthread_mutex_lock(&process.thread_mutex);
+    pthread_mutex_lock(&process.mutex);
+    LIST_REMOVE(governor, link);
+    bool was_last = LIST_EMPTY(&process.governors);
+    if (was_last) {
+        pthread_cond_signal(&process.emptied);
+    } else {
+        release_share(governor);
+    }
+    pthread_mutex_unlock(&process.mutex);
+    if (was_last) {
+        pthread_join(process.thread, NULL);
+        pthread_cond_destroy(&process.emptied);
+    }
+    pthread_mutex_unlock(&process.thread_mutex);
+    pthread_mutex_destroy(&governor->plan_mutex);
+    free(governor);
 }
 
 void memory_governor_set_plan(struct memory_governor *governor, const struct memory_plan *plan)
 {
-    pthread_mutex_lock(&governor->mutex);
-    bool grows = plan->sizes.budget_bytes > governor->plan.sizes.budget_bytes;
-    governor->plan = *plan;
+    pthread_mutex_lock(&governor->plan_mutex);
+    /* These may wait for this replica's disk, so the process's mutex is not held. */
     store_rocksdb_resize_memtable(&governor->rocksdb, plan);
     write_buffer_resize(&governor->buffer, plan->sizes.memtable_bytes, plan->queued_memtables_max);
+    pthread_mutex_lock(&process.mutex);
+    bool grows = plan->sizes.budget_bytes > governor->plan.sizes.budget_bytes;
+    governor->plan = *plan;
     row_cache_reserve(governor->caches.rows, memory_plan_divide(plan, NULL).row_bytes);
-    governor->next_trim_tick = 0;
-    adjust(governor);
+    rebalance();
+    pthread_mutex_unlock(&process.mutex);
     if (grows) {
         cache_warmer_request(governor->caches.warmer);
     }
     atomic_store(&governor->budget_bytes, plan->sizes.budget_bytes);
-    pthread_mutex_unlock(&governor->mutex);
+    pthread_mutex_unlock(&governor->plan_mutex);
 }
 
 void memory_governor_metrics(const struct memory_governor *governor, struct buf *out)

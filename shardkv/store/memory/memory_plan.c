@@ -27,7 +27,7 @@ enum {
     TABLE_SHARE = 8,         /* of a memtable, for the smallest SST file that is ingested */
     DATA_BLOCK_SHARE = 8,    /* of the caches */
     SCAN_SHARE = 8,          /* of the row cache */
-    SPARE_SHARE = 2,         /* other replicas see the same spare memory, or the same shortage */
+    SPARE_SHARE = 2,         /* other processes see the same spare memory, or the same shortage */
 };
 
 static uint64_t smaller(uint64_t a, uint64_t b)
@@ -87,6 +87,11 @@ static uint64_t planned_other_bytes(const struct memory_settings *sizes)
     return PROCESS_BYTES + MEMTABLES * sizes->memtable_bytes;
 }
 
+uint64_t memory_plan_client_bytes(uint64_t budget_bytes)
+{
+    return larger(budget_bytes / CLIENT_SHARE, CLIENT_BYTES_MIN);
+}
+
 struct memory_plan memory_plan_make(const struct memory_settings *settings,
                                     const struct system_memory *system)
 {
@@ -117,7 +122,7 @@ struct memory_plan memory_plan_make(const struct memory_settings *settings,
         sizes->budget_bytes = needed;
         plan.source = "size_flags";
     }
-    plan.client_bytes = larger(sizes->budget_bytes / CLIENT_SHARE, CLIENT_BYTES_MIN);
+    plan.client_bytes = memory_plan_client_bytes(sizes->budget_bytes);
     plan.table_bytes_min = smaller(sizes->memtable_bytes, BUFFER_BYTES_MAX) / TABLE_SHARE;
     /* A second one absorbs a slow flush, such as one that grows the row cache. */
     plan.queued_memtables_max =

@@ -32,7 +32,10 @@ struct memory_plan {
 /* The budget is lowered to what the system allows, and raised if the explicit sizes need more. */
 struct memory_plan memory_plan_make(const struct memory_settings *settings,
                                     const struct system_memory *system);
+/* The client_bytes of one budget, or of the sum of the budgets in a process. */
+uint64_t memory_plan_client_bytes(uint64_t budget_bytes);
 
+/* Of one replica. `other_bytes` and `spare_bytes` are its share of the process's. */
 struct memory_usage {
     uint64_t cache_bytes; /* of all caches */
     uint64_t scan_bytes;  /* of the scan cache */
