@@ -12,6 +12,7 @@
 #include "base/log.h"
 #include "base/metrics.h"
 #include "base/mutant.h"
+#include "base/scope.h"
 #include "raft/replica/storage/damage.h"
 
 #include <inttypes.h>
@@ -77,6 +78,7 @@ struct replica_options replica_options_of(const struct node_options *options)
     replica.segment_bytes = options->segment_bytes;
     replica.cache_bytes_max = options->cache_bytes_max;
     replica.seed = options->seed;
+    replica.shared_log = options->shared_log;
     return replica;
 }
 
@@ -118,6 +120,7 @@ int replica_create(const struct replica_options *options, const struct state_mac
     replica->options = *options;
     replica->options.members = NULL;
     replica->env = *env;
+    replica->scope = scope_current();
     replica->sm = *sm;
     if (observer != NULL) {
         replica->observer = *observer;
@@ -175,8 +178,8 @@ void replica__fatal(struct replica *replica, const char *format, ...)
     va_start(arguments, format);
     vsnprintf(what, sizeof(what), format, arguments);
     va_end(arguments);
-    replica->env.fatal(replica->env.context, what);
     replica->dead = true;
+    replica->env.fatal(replica->env.context, what);
 }
 
 static const char *disk_advice(int error)
@@ -362,9 +365,13 @@ static void take_ready(struct replica *replica)
     replica__loss_note_role(replica);
 }
 
-static void send_frame(void *context, uint64_t peer, struct buf *frame, enum frame_kind kind)
+void replica__send(void *context, uint64_t peer, struct buf *frame, enum frame_kind kind)
 {
     struct replica *replica = context;
+    if (replica->dead) {
+        buf_deinit(frame);
+        return;
+    }
     replica->env.send(replica->env.context, peer, frame, kind);
 }
 
@@ -537,7 +544,7 @@ void replica_poll(struct replica *replica)
     }
     replica__sender_refresh(replica);
     replica__log_time_stamp(replica);
-    outbox_flush(&replica->outbox, &replica->sender, send_frame, replica);
+    outbox_flush(&replica->outbox, &replica->sender, replica__send, replica);
     replica->sender.leader_term = 0; /* frames that are sent later must not carry a stale time */
     replica->sender.log_time_ms = 0;
     if (news) {

@@ -74,14 +74,15 @@ enum replica_worker {
     REPLICA_WORKER_COUNT,
 };
 
-/* A piece of blocking work. The driver may use `next` while it has the job, and reads `worker` and
- * `name`. */
+/* A piece of blocking work. The driver may use `next` while it has the job, and reads the other
+ * fields before `ops`. */
 struct replica_job {
     struct replica_job *next;
     enum replica_worker worker;
     const char *name; /* "write", "apply", ...: for traces and the simulator's latencies */
     bool is_small;    /* so little, and most likely all in memory, that a thread that has other
                          things to do may run it in passing */
+    bool can_share;   /* it may be given to replica_jobs_run_shared */
     struct replica *replica;
     const struct replica_job_ops *ops;
 };
@@ -96,9 +97,9 @@ struct replica_env {
     void (*submit)(void *context, struct replica_job *job);
     /* The newest membership in the log, at create and whenever it changed. Loop only. May be NULL. */
     void (*members_changed)(void *context, const struct raft_membership *membership);
-    /* The process must end now: `what` says why and what to do. Any worker. The real one does not
-     * return; when the simulator's does, the replica does nothing any more and waits to be
-     * destroyed. */
+    /* The replica has failed: `what` says why and what to do. Loop or any worker, and possibly more
+     * than once. The replica sends and acknowledges nothing more. If this returns, the driver calls
+     * replica_stop and returns every job. All proposals and reads have then been answered. */
     void (*fatal)(void *context, const char *what);
 };
 
@@ -129,6 +130,7 @@ struct replica_options {
     uint64_t append_bytes_max; /* of entries sent at once; 0: as the core has it */
     uint64_t seed;             /* another one at every start */
     bool prewrite_segments;    /* false in the simulator */
+    struct shared_log *shared_log; /* as in node_options */
 };
 struct replica_options replica_options_default(void);
 /* What a node's options say of its replica; borrows what they point to. */
@@ -230,6 +232,11 @@ void replica_check(struct replica *replica);
 
 /* Runs jobs of one worker, in this order. On that worker's thread. */
 void replica_jobs_run(struct replica_job *const *jobs, size_t count);
+/* Runs `can_share` jobs of any replicas of one shared log, with one sync for all. The jobs of each
+ * replica must be adjacent and in order, and no other persist job of these replicas may run
+ * meanwhile. One caller at a time for each shared log. A replica that fails does not stop the
+ * others. Each replica's work runs in the scope in which the replica was created. */
+void replica_jobs_run_shared(struct replica_job *const *jobs, size_t count);
 /* Frees a job that will not be posted back (a crash in the simulator). takes */
 void replica_job_discard(struct replica_job *job);
 

@@ -191,7 +191,7 @@ static int apply_with_attachments(struct replica *replica, const struct raft_ent
     return error;
 }
 
-/* One call of the state machine. False: the process is ending. */
+/* One call of the state machine. False: the replica has failed. */
 static bool apply_batch(struct apply_job *job, const struct raft_entry *entries, size_t count,
                         size_t command_count)
 {
@@ -218,6 +218,9 @@ static bool apply_batch(struct apply_job *job, const struct raft_entry *entries,
     if (error != 0) {
         replica__disk_failed(replica, error, "applying entries up to %" PRIu64, last.index);
         return false;
+    }
+    if (replica->dead) {
+        return false; /* another thread has failed meanwhile */
     }
     worker->applied = last.index;
     atomic_fetch_add_explicit(&replica->stall.progress, 1, memory_order_relaxed);

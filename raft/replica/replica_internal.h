@@ -105,6 +105,7 @@ struct transfer_waiter {
 struct persist_worker {
     struct wal *wal;
     bool unsynced; /* something was written since the last sync */
+    bool syncs_alone; /* the current shared commit does not cover it */
     struct snapshot_staging staging;
     struct identity stored; /* as it is on disk */
     bool has_loss_marker;
@@ -224,6 +225,7 @@ struct peer_seen {
 struct replica {
     struct replica_options options; /* dir is a private copy, members is not kept */
     struct replica_env env;
+    struct scope *scope; /* of replica_create */
     struct state_machine sm;
     struct node_observer observer;
     struct outbox_sender sender;
@@ -235,7 +237,7 @@ struct replica {
     struct raft_status status; /* refreshed by every poll */
     struct rng rng;
     bool stopping;
-    bool dead; /* env.fatal was called and returned: simulator only */
+    atomic_bool dead; /* set before env.fatal is called; any thread */
     bool polled_once;
     uint32_t jobs_out;
     struct outbox outbox;
@@ -315,6 +317,7 @@ struct replica {
     uint64_t confirmed_tick; /* when one last came that was for a read; 0: never */
 
     uint64_t commit;
+    uint32_t committed_level; /* of a committed membership, as of the last plain write */
     uint64_t handed; /* entries up to here were given to the apply worker */
     uint32_t apply_jobs;
     struct apply_stall stall;
@@ -357,6 +360,8 @@ static inline struct attached_log replica__log(struct replica *replica)
 
 /* replica.c */
 void replica__submit(struct replica *replica, struct replica_job *job);
+/* An outbox_send_fn whose context is the replica. A dead replica drops the frame. Any thread. */
+void replica__send(void *context, uint64_t peer, struct buf *frame, enum frame_kind kind);
 void replica__job_init(struct replica_job *job, struct replica *replica, enum replica_worker worker,
                        const char *name, const struct replica_job_ops *ops);
 __attribute__((format(printf, 2, 3))) void replica__fatal(struct replica *replica,

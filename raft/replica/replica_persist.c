@@ -6,7 +6,9 @@
  * up first. A job that is not a plain write (an install, a compaction, the identity) first settles
  * what came before it.
  *
- * A failed write or sync is final: the process ends, nothing held is sent, nothing is retried
+ * Plain writes of several replicas can share that sync (raft/wal/shared_log.h).
+ *
+ * A failed write or sync is final: the replica stops, nothing held is sent, nothing is retried
  * (after a failed fsync the kernel may have dropped the pages while calling them clean).
  *
  * The log uses buffered I/O, because O_DIRECT and RWF_DSYNC make a prewritten page durable no
@@ -17,8 +19,10 @@
 #include "base/assert.h"
 #include "base/log.h"
 #include "base/mutant.h"
+#include "base/scope.h"
 #include "raft/replica/storage/loss_marker.h"
 #include "raft/replica/storage/log_entry.h"
+#include "raft/wal/shared_log.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -26,6 +30,7 @@
 
 enum {
     SMALL_BYTES_MAX = 1024, /* a command or a few: with more, more is on its way to listen to */
+    SHARED_BYTES_MAX = 128 * 1024, /* a larger write would delay the other replicas */
 };
 
 struct held_frame {
@@ -157,10 +162,36 @@ static void learn_log_times(struct replica *replica, const struct raft_write *wr
 static uint64_t entries_bytes(const struct raft_write *write)
 {
     uint64_t bytes = 0;
-    for (size_t i = 0; i < write->entry_count && bytes <= SMALL_BYTES_MAX; i++) {
+    for (size_t i = 0; i < write->entry_count && bytes <= SHARED_BYTES_MAX; i++) {
         bytes += write->entries[i].data.size;
     }
     return bytes;
+}
+
+/* Version 0.4.0 ignores the marker of a log that depends on a shared log. So a group shares only
+ * once it can no longer be downgraded. */
+static bool may_use_shared_log(struct replica *replica)
+{
+    const struct raft_status *status = &replica->status;
+    if (status->membership.position.index <= status->commit) {
+        replica->committed_level = status->membership.level;
+    }
+    return replica->options.shared_log != NULL &&
+           (replica->committed_level >= NODE_LEVEL_V0_5 || MUTANT(shared_log_at_old_level)) &&
+           shared_log_is_available(replica->options.shared_log);
+}
+
+static bool has_attachment(struct replica *replica, const struct raft_write *write)
+{
+    const struct attached_log log = replica__log(replica);
+    for (size_t i = 0; i < write->entry_count; i++) {
+        char *path = attached_log_path(&log, &write->entries[i]);
+        if (path != NULL) {
+            free(path);
+            return true;
+        }
+    }
+    return false;
 }
 
 void replica__write_submit(struct replica *replica, const struct raft_ready *ready)
@@ -177,8 +208,11 @@ void replica__write_submit(struct replica *replica, const struct raft_ready *rea
         replica__compaction_truncated(replica, write->truncate_from);
     }
     replica__compaction_appended(replica, write->entries, write->entry_count);
-    job->base.is_small = write->chunk_snapshot == NULL && write->install == NULL &&
-                         entries_bytes(write) <= SMALL_BYTES_MAX;
+    bool is_plain = write->chunk_snapshot == NULL && write->install == NULL;
+    uint64_t bytes = entries_bytes(write);
+    job->base.is_small = is_plain && bytes <= SMALL_BYTES_MAX;
+    job->base.can_share = is_plain && bytes <= SHARED_BYTES_MAX && may_use_shared_log(replica) &&
+                          !has_attachment(replica, write);
     if (write->install != NULL) {
         ASSERT(!replica->install_pending);
         replica->install_pending = true;
@@ -305,15 +339,20 @@ static bool run_write(struct replica *replica, struct persist_job *job)
     return true;
 }
 
-/* Makes the writes in jobs[0..count) durable and sends what was held for them. */
-static bool settle(struct replica *replica, struct replica_job *const *jobs, size_t count)
+static bool needs_sync(const struct replica *replica, struct replica_job *const *jobs, size_t count)
 {
-    struct persist_worker *worker = &replica->persist;
     bool must_sync = false;
     for (size_t i = 0; i < count; i++) {
         must_sync = must_sync || ((struct persist_job *)jobs[i])->write.must_sync;
     }
-    if (must_sync && worker->unsynced && !MUTANT(reply_before_sync)) {
+    return must_sync && replica->persist.unsynced && !MUTANT(reply_before_sync);
+}
+
+/* Makes the writes in jobs[0..count) durable and sends what was held for them. */
+static bool settle(struct replica *replica, struct replica_job *const *jobs, size_t count)
+{
+    struct persist_worker *worker = &replica->persist;
+    if (needs_sync(replica, jobs, count)) {
         int error = wal_make_durable(worker->wal);
         if (error != 0) {
             replica__disk_failed(replica, error, "syncing the log");
@@ -324,8 +363,7 @@ static bool settle(struct replica *replica, struct replica_job *const *jobs, siz
     for (size_t i = 0; i < count; i++) {
         struct persist_job *job = (struct persist_job *)jobs[i];
         for (size_t h = 0; h < job->held_count; h++) {
-            replica->env.send(replica->env.context, job->held[h].peer, &job->held[h].frame,
-                              job->held[h].kind);
+            replica__send(replica, job->held[h].peer, &job->held[h].frame, job->held[h].kind);
         }
     }
     /* The mark is not synced, so nobody need wait for it. */
@@ -421,6 +459,70 @@ void replica__persist_run(struct replica_job *const *jobs, size_t count)
         }
     }
     (void)settle(replica, jobs + settled, count - settled);
+}
+
+/* ---- worker: several replicas ---------------------------------------------------------------- */
+
+typedef void (*shared_step_fn)(struct replica *replica, struct replica_job *const *jobs,
+                               size_t count);
+
+/* Calls `step` for each live replica with its jobs, in its scope. */
+static void for_each_replica(struct replica_job *const *jobs, size_t count, shared_step_fn step)
+{
+    for (size_t from = 0, to = 0; from < count; from = to) {
+        struct replica *replica = jobs[from]->replica;
+        while (to < count && jobs[to]->replica == replica) {
+            to++;
+        }
+        if (!replica->dead) {
+            struct scope *previous = scope_enter(replica->scope);
+            step(replica, jobs + from, to - from);
+            (void)scope_enter(previous);
+        }
+    }
+}
+
+static void write_and_add(struct replica *replica, struct replica_job *const *jobs, size_t count)
+{
+    for (size_t i = 0; i < count; i++) {
+        if (!run_write(replica, (struct persist_job *)jobs[i])) {
+            return;
+        }
+    }
+    replica->persist.syncs_alone =
+        needs_sync(replica, jobs, count) &&
+        !shared_log_add(replica->options.shared_log, replica->persist.wal);
+}
+
+static void settle_covered(struct replica *replica, struct replica_job *const *jobs, size_t count)
+{
+    if (!replica->persist.syncs_alone) {
+        (void)settle(replica, jobs, count);
+    }
+}
+
+static void settle_uncovered(struct replica *replica, struct replica_job *const *jobs, size_t count)
+{
+    if (replica->persist.syncs_alone) {
+        (void)settle(replica, jobs, count);
+    }
+}
+
+void replica_jobs_run_shared(struct replica_job *const *jobs, size_t count)
+{
+    ASSERT_CMP(count, >, 0);
+    struct shared_log *log = jobs[0]->replica->options.shared_log;
+    for (size_t i = 0; i < count; i++) {
+        ASSERT(jobs[i]->can_share);
+        ASSERT(jobs[i]->replica->options.shared_log == log);
+    }
+    struct scope *previous = scope_enter(NULL); /* the shared log belongs to the process */
+    for_each_replica(jobs, count, write_and_add);
+    shared_log_commit(log);
+    for_each_replica(jobs, count, settle_covered);
+    shared_log_mark(log);
+    for_each_replica(jobs, count, settle_uncovered); /* last, so that no other waits for a sync */
+    (void)scope_enter(previous);
 }
 
 /* ---- loop: done ------------------------------------------------------------------------------ */

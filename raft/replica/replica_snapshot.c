@@ -213,12 +213,6 @@ static int read_stream(struct replica *replica, struct outgoing_snapshot *out, u
     return replica->sm.ops->snapshot_read(out->reader, offset - SNAPSHOT_HEADER_BYTES, data, size);
 }
 
-static void send_chunk(void *context, uint64_t peer, struct buf *frame, enum frame_kind kind)
-{
-    struct replica *replica = context;
-    replica->env.send(replica->env.context, peer, frame, kind);
-}
-
 static void chunk_run(struct replica_job *base)
 {
     struct chunk_job *job = (struct chunk_job *)base;
@@ -235,7 +229,7 @@ static void chunk_run(struct replica_job *base)
         outbox_init(&outbox);
         job->message.chunk = bytes_of(data, size);
         outbox_add(&outbox, &job->message);
-        outbox_flush(&outbox, &job->sender, send_chunk, replica);
+        outbox_flush(&outbox, &job->sender, replica__send, replica);
         outbox_deinit(&outbox);
     }
     free(data);

@@ -3,9 +3,9 @@
  * One owner thread (the node's persist thread) for everything but wal_read, wal_prepare_spares and
  * wal_stats, which any thread may call at the same time (until wal_close). All I/O goes through the
  * injected vfs. A failed write or sync is final: the call returns the error, the log refuses
- * everything after it with ERR_IO, and the process must stop; it never retries (after a failed
- * fsync the kernel may have dropped the pages). ERR_NO_SPACE from wal_write is likewise final for
- * this process run, but nothing acknowledged is lost and a restart recovers.
+ * everything after it with ERR_IO, and the owner must close it; it never retries (after a failed
+ * fsync the kernel may have dropped the pages). ERR_NO_SPACE from wal_write is likewise final, but
+ * nothing acknowledged is lost and the next wal_open recovers.
  *
  *      base                                      last
  *       |  entries base.index+1 .. last.index     |
@@ -67,12 +67,16 @@ struct wal_recovery {
 /* gives *out. Creates the log when the directory (which must exist) has none, with `bootstrap` (may
  * be NULL: empty) as the membership at {0,0}. A torn tail (a group that is incomplete or fails its
  * checksum, with nothing that was synced behind it) is cut. Damage to what was synced is
- * ERR_CORRUPT: `why` then says which file, which offset and what to do, and nothing was changed. */
+ * ERR_CORRUPT: `why` then says which file, which offset and what to do, and nothing was changed.
+ *
+ * If the log depends on a shared log (shared_log.h), its records are replayed first. A shared log
+ * that is missing, corrupt or another one is ERR_CORRUPT. */
 int wal_open(const struct vfs *vfs, const char *dir, const struct wal_options *options,
              const struct raft_membership *bootstrap, uint64_t tail_bytes_max, struct wal **out,
              struct wal_recovery *recovery, char *why, size_t why_size) MUST_USE;
 void wal_recovery_free(struct wal_recovery *recovery);
-void wal_close(struct wal *wal); /* takes; syncs nothing: what matters was synced */
+/* takes. Syncs only a log that depends on a shared log, to make its directory self-contained. */
+void wal_close(struct wal *wal);
 
 /* One atomic append: truncation (if any), entries, hard state (if any) become one record group:
  * after a crash all of it is there or none. Not durable until wal_sync. */

@@ -24,6 +24,11 @@
 #define WAL_SPARE_SUFFIX   ".spare"
 #define WAL_MAKING_SUFFIX  ".making"
 
+enum {
+    WAL_SHARED_HEADER_BYTES = 32,      /* of a record of the shared log */
+    WAL_SHARED_BYTES_MAX = 256 * 1024, /* of one; with more, a sync costs less than the copy */
+};
+
 struct wal_segment {
     struct wal_segment_header header;
     struct vfs_file *file;
@@ -36,6 +41,18 @@ struct wal_segment {
 struct wal_spare {
     uint64_t number; /* in its name */
     struct vfs_file *file;
+};
+
+/* A log's part in the shared log (shared_log.c). */
+struct wal_sharing {
+    struct shared_log *log; /* NULL: it has never been added to one */
+    uint64_t token;
+    struct shared_file *file;
+    uint64_t sequence; /* of that file's segment; 0: none */
+    /* Empty, or space for a header and copies of groups after durable_to. It may lack some. */
+    struct buf record;
+    bool owes_sync;       /* some bytes before durable_to may be durable only in the shared log */
+    bool has_failed_sync; /* while it owed one */
 };
 
 struct wal {
@@ -51,6 +68,7 @@ struct wal {
     uint64_t durable_to;               /* in the active segment */
     bool mark_owed;                    /* synced since the newest mark */
     struct buf staging;
+    struct wal_sharing sharing;
 
     pthread_mutex_t lock; /* everything below */
     int failed;           /* the first final error; 0: none */
@@ -93,12 +111,21 @@ int wal__file_recycle(struct wal *wal, const char *name, struct vfs_file *file, 
 int wal__write_zeroes(const struct vfs *vfs, struct vfs_file *file, uint64_t from, uint64_t to,
                       uint64_t sync_every) MUST_USE;
 
+/* ---- wal_recover.c ---- */
+
+/* Checks a log as wal_open does, but changes nothing, and a missing log is ERR_CORRUPT. gives *out,
+ * which is only for wal_read. */
+int wal__open_read_only(const struct vfs *vfs, const char *dir, struct wal **out, char *why,
+                        size_t why_size) MUST_USE;
+
 /* ---- wal_write.c ---- */
 
 /* Remembers the first final error; returns `error`. */
 int wal__fail(struct wal *wal, int error) MUST_USE;
 int wal__failed(struct wal *wal) MUST_USE;
 int wal__write_mark(struct wal *wal) MUST_USE;
+/* Records that everything written has become durable. */
+void wal__advance_durable(struct wal *wal);
 int wal__base_write(struct wal *wal, struct raft_position position, uint64_t first_sequence,
                     const struct raft_membership *membership) MUST_USE;
 

@@ -4,13 +4,14 @@
  *   list, base --> wal_recover_scan.c --> wal_recover_settle.c --> tell
  *          `-> no base: first start, or refused
  *
- * Nothing on disk is changed until the whole log was read and found good, so that a refused start
- * leaves the evidence as it was. */
+ * The records of a shared log are replayed first. Nothing else on disk is changed until the whole
+ * log was read and found good, so that a refused start leaves the evidence as it was. */
 #include "raft/wal/wal_opening.h"
 
 #include "base/assert.h"
 #include "base/log.h"
 #include "base/mutant.h"
+#include "raft/wal/shared_internal.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -199,6 +200,9 @@ void wal_close(struct wal *wal)
     if (wal == NULL) {
         return;
     }
+    if (wal->sharing.log != NULL) {
+        shared_log__leave(wal);
+    }
     for (size_t i = 0; i < wal->segments.count; i++) {
         wal__segment_destroy(wal, wal->segments.items[i]);
     }
@@ -252,32 +256,72 @@ static int wal_opening_tell(struct wal_opening *opening, bool fresh, struct wal_
     return error;
 }
 
-static int wal_opening_run(struct wal_opening *opening, const struct raft_membership *bootstrap,
-                           uint64_t tail_bytes_max, struct wal_recovery *recovery)
+/* Reads and checks the log, if there is a base file. Changes nothing. */
+static int wal_opening_read(struct wal_opening *opening, uint64_t tail_bytes_max,
+                            struct wal_base *base, bool *found)
 {
     struct wal *wal = opening->wal;
     int error = wal->vfs->list(wal->vfs->context, wal->dir, wal_opening_name, opening);
     if (error != 0) {
         return wal__refuse(opening, error, "", 0, "the directory cannot be listed");
     }
-    struct wal_base base;
-    bool found;
-    error = wal_opening_base(opening, &base, &found);
-    if (error != 0) {
+    error = wal_opening_base(opening, base, found);
+    if (error != 0 || !*found) {
         return error;
     }
-    if (!found) {
-        error = wal_opening_fresh(opening, bootstrap);
-    } else {
-        error = wal__opening_segments(opening, base.first_sequence);
-        if (error == 0) {
-            error = wal__opening_log(opening, &base, tail_bytes_max);
-        }
-        if (error == 0) {
-            error = wal__opening_settle(opening, base.first_sequence);
-        }
+    error = wal__opening_segments(opening, base->first_sequence);
+    return error == 0 ? wal__opening_log(opening, base, tail_bytes_max) : error;
+}
+
+static int wal_opening_run(struct wal_opening *opening, const struct raft_membership *bootstrap,
+                           uint64_t tail_bytes_max, struct wal_recovery *recovery)
+{
+    struct wal *wal = opening->wal;
+    struct wal_base base;
+    bool found = false;
+    int error = shared_log__replay_one(wal->vfs, wal->dir, opening->why, opening->why_size);
+    if (error == 0) {
+        error = wal_opening_read(opening, tail_bytes_max, &base, &found);
+    }
+    if (error == 0) {
+        error = found ? wal__opening_settle(opening, base.first_sequence)
+                      : wal_opening_fresh(opening, bootstrap);
     }
     return error == 0 ? wal_opening_tell(opening, !found, recovery) : error;
+}
+
+/* Frees everything but the log. */
+static void wal_opening_deinit(struct wal_opening *opening)
+{
+    wal__stream_deinit(&opening->stream);
+    wal__replay_deinit(&opening->replay);
+    wal__segment_destroy(opening->wal, opening->dropped);
+    ARRAY_DEINIT(&opening->segments);
+    ARRAY_DEINIT(&opening->spares);
+    ARRAY_DEINIT(&opening->makings);
+}
+
+int wal__open_read_only(const struct vfs *vfs, const char *dir, struct wal **out, char *why,
+                        size_t why_size)
+{
+    struct wal_options options = wal_options_default();
+    options.seed = 1; /* it draws no salt */
+    struct wal_opening opening = {
+        .wal = wal_create(vfs, dir, &options), .why = why, .why_size = why_size};
+    wal__stream_init(&opening.stream, vfs, WAL_STREAM_BYTES);
+    struct wal_base base;
+    bool found = false;
+    int error = wal_opening_read(&opening, 0, &base, &found);
+    if (error == 0 && !found) {
+        error = wal__refuse(&opening, ERR_CORRUPT, WAL_BASE_NAME, 0, "the file is missing");
+    }
+    wal_opening_deinit(&opening);
+    if (error != 0) {
+        wal_close(opening.wal);
+        return error;
+    }
+    *out = opening.wal;
+    return 0;
 }
 
 int wal_open(const struct vfs *vfs, const char *dir, const struct wal_options *options,
@@ -292,12 +336,7 @@ int wal_open(const struct vfs *vfs, const char *dir, const struct wal_options *o
         .wal = wal_create(vfs, dir, options), .why = why, .why_size = why_size};
     wal__stream_init(&opening.stream, vfs, WAL_STREAM_BYTES);
     int error = wal_opening_run(&opening, bootstrap, tail_bytes_max, recovery);
-    wal__stream_deinit(&opening.stream);
-    wal__replay_deinit(&opening.replay);
-    wal__segment_destroy(opening.wal, opening.dropped);
-    ARRAY_DEINIT(&opening.segments);
-    ARRAY_DEINIT(&opening.spares);
-    ARRAY_DEINIT(&opening.makings);
+    wal_opening_deinit(&opening);
     if (error != 0) {
         wal_recovery_free(recovery);
         wal_close(opening.wal);

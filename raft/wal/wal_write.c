@@ -6,7 +6,7 @@
  *   2. every segment but the active one is synced up to its end;
  *   3. the bytes at active.end are a mark or zeroes;
  *   4. `failed` is never cleared. */
-#include "raft/wal/wal_internal.h"
+#include "raft/wal/shared_internal.h"
 
 #include "base/assert.h"
 #include "base/codec.h"
@@ -154,6 +154,19 @@ static void wal_writer_begin(struct wal_group_writer *writer, struct wal *wal)
     buf_append(&wal->staging, header_place, sizeof(header_place));
 }
 
+/* Keeps a copy of a whole group for the shared log, if it fits. */
+static void wal_copy_group(struct wal_sharing *sharing, struct bytes group)
+{
+    static const uint8_t header_place[WAL_SHARED_HEADER_BYTES] = {0};
+    if (sharing->log == NULL || sharing->record.size + group.size > WAL_SHARED_BYTES_MAX) {
+        return;
+    }
+    if (sharing->record.size == 0) {
+        buf_append(&sharing->record, header_place, sizeof(header_place));
+    }
+    buf_append_bytes(&sharing->record, group);
+}
+
 /* Writes what is staged, the zeroes that end the log, and the header. */
 static int wal_writer_finish(struct wal_group_writer *writer, uint64_t body_bytes)
 {
@@ -170,6 +183,7 @@ static int wal_writer_finish(struct wal_group_writer *writer, uint64_t body_byte
     }
     if (!writer->flushed) {
         memcpy(staging->data, header, sizeof(header));
+        wal_copy_group(&writer->wal->sharing, bytes_of(staging->data, sizeof(header) + body_bytes));
         wal_writer_flush(writer);
         return writer->error;
     }
@@ -249,19 +263,31 @@ static int wal_append_validate(const struct wal *wal, const struct wal_append *a
     return body > WAL_GROUP_BODY_BYTES_MAX ? ERR_TOO_LARGE : 0;
 }
 
+void wal__advance_durable(struct wal *wal)
+{
+    uint64_t end = wal__active(wal)->end;
+    pthread_mutex_lock(&wal->lock);
+    wal->sync_bytes_mean = (7 * wal->sync_bytes_mean + end - wal->durable_to) / 8;
+    pthread_mutex_unlock(&wal->lock);
+    wal->durable_to = end;
+    buf_clear(&wal->sharing.record);
+}
+
 static int wal_active_sync(struct wal *wal)
 {
     const struct wal_segment *active = wal__active(wal);
     int error = MUTANT(wal_append_not_synced) ? 0 : wal->vfs->sync(wal->vfs->context, active->file);
+    if (error != 0 && wal->sharing.owes_sync) {
+        shared_log__sync_failed(wal);
+    }
     error = error == 0 && !MUTANT(wal_segment_not_sealed) ? wal_seal_former(wal) : error;
     if (error != 0) {
         return error;
     }
     metric_add(&wal_sync_count, 1);
-    uint64_t synced_bytes = active->end - wal->durable_to;
-    wal->durable_to = active->end;
+    wal->sharing.owes_sync = false;
+    wal__advance_durable(wal);
     pthread_mutex_lock(&wal->lock);
-    wal->sync_bytes_mean = (7 * wal->sync_bytes_mean + synced_bytes) / 8;
     wal->sync_count++;
     pthread_mutex_unlock(&wal->lock);
     return 0;
@@ -270,7 +296,8 @@ static int wal_active_sync(struct wal *wal)
 /* Before another segment is begun: invariant 2. */
 static int wal_seal(struct wal *wal)
 {
-    return wal->durable_to < wal__active(wal)->end ? wal_active_sync(wal) : 0;
+    bool owes_sync = wal->sharing.owes_sync && !MUTANT(shared_rotation_not_synced);
+    return owes_sync || wal->durable_to < wal__active(wal)->end ? wal_active_sync(wal) : 0;
 }
 
 /* Seals the active segment and goes on in the next one. */
