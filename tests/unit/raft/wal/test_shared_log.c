@@ -88,13 +88,16 @@ static void test_shared_closed_log_is_self_contained(void **state)
     assert_int_equal(fleet_open_log(fleet, FLEET_SLOW), 0);
 }
 
-/* The rotation finds nothing pending, and later checkpoints know only the new segment. */
+/* The rotation finds nothing pending. The checkpoint knows only the new segment, and runs before
+ * the log syncs that one. */
 static void test_shared_rotation_syncs_the_old_segment(void **state)
 {
     struct fleet *fleet = *state;
-    for (int i = 0; i < 12; i++) {
+    for (int i = 0; i < 9; i++) {
         (void)fleet_round(fleet, 1U << FLEET_MEDIUM);
     }
+    assert_int_equal(fleet_write(fleet, FLEET_MEDIUM), 0);
+    assert_false(shared_log_add(fleet->shared, fleet->logs[FLEET_MEDIUM].wal));
     while (fleet_exists(fleet, SHARED_SEGMENT)) {
         (void)fleet_round(fleet, ONLY_FAST);
         shared_log_maintain(fleet->shared);

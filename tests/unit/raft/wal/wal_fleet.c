@@ -126,8 +126,8 @@ uint64_t fleet_round(struct fleet *fleet, unsigned mask)
     uint64_t syncs_before = fake_vfs_count(fleet->fake, FAKE_SYNC);
     bool is_written[FLEET_LOG_COUNT] = {};
     for (size_t i = 0; i < FLEET_LOG_COUNT; i++) {
-        struct wal *wal = fleet->logs[i].wal;
-        is_written[i] = (mask & (1U << i)) != 0 && wal != NULL && fleet_write(fleet, i) == 0;
+        struct wal *wal = (mask & (1U << i)) != 0 ? fleet->logs[i].wal : NULL;
+        is_written[i] = wal != NULL && fleet_write(fleet, i) == 0;
         if (is_written[i]) {
             (void)shared_log_add(fleet->shared, wal);
         }
