@@ -1,4 +1,4 @@
-/* See worker.h. A job goes to the first idle thread, so a light load keeps one thread's caches warm.
+/* See worker.h. Each of a worker's threads is a routine, and a job goes to the first idle one.
  * Invariant: while a thread is idle, every queued job's account is at its limit of threads. */
 #include "base/threads/worker.h"
 
@@ -8,6 +8,7 @@
 #include "base/limits/budget.h"
 #include "base/limits/fair_queue.h"
 #include "base/metrics.h"
+#include "base/threads/routine.h"
 #include "base/threads/thread.h"
 
 #include <stdlib.h>
@@ -17,10 +18,9 @@ METRIC(background_rests_count, COUNTER,
 
 #define REST_MAX_NS (200 * NS_PER_MS) /* and so much later it ends when it is told to */
 
-struct worker_thread {
+struct worker_thread { /* has a real one only while it has a job */
     struct worker *worker;
-    pthread_t id;
-    pthread_cond_t changed;
+    struct routine *routine;
     struct job *job; /* NULL: idle */
 };
 
@@ -30,6 +30,7 @@ struct worker {
     struct budget slots;
     struct budget own_slots; /* separate, so that clients cannot use them up */
     pthread_mutex_t mutex;   /* guards the rest */
+    pthread_cond_t idled;    /* a thread has become idle while stopping */
     struct fair_queue jobs;
     bool stopping;
     uint32_t thread_count;
@@ -95,28 +96,25 @@ static void dispatch(struct worker *worker)
         i++;
     }
     if (i < worker->thread_count && assign_job(&worker->threads[i])) {
-        pthread_cond_signal(&worker->threads[i].changed);
+        routine_wake(worker->threads[i].routine);
     }
 }
 
-static void *worker_run(void *context)
+/* routine_fn */
+static uint64_t run_jobs(void *context)
 {
     struct worker_thread *thread = context;
     struct worker *worker = thread->worker;
-    if (worker->gives_way) {
-        thread_give_way();
-    }
     pthread_mutex_lock(&worker->mutex);
-    while (!worker->stopping || thread->job != NULL) {
-        if (thread->job != NULL) {
-            run_slice(worker, thread->job);
-            (void)assign_job(thread);
-        } else {
-            pthread_cond_wait(&thread->changed, &worker->mutex);
-        }
+    while (thread->job != NULL) {
+        run_slice(worker, thread->job);
+        (void)assign_job(thread);
+    }
+    if (worker->stopping) {
+        pthread_cond_signal(&worker->idled);
     }
     pthread_mutex_unlock(&worker->mutex);
-    return NULL;
+    return ROUTINE_WHEN_WOKEN;
 }
 
 static int create(struct worker_pool_size size, bool gives_way, struct worker **out)
@@ -128,13 +126,14 @@ static int create(struct worker_pool_size size, bool gives_way, struct worker **
     worker->slots = (struct budget)BUDGET_INITIALIZER(WORKER_JOBS_MAX);
     worker->own_slots = (struct budget)BUDGET_INITIALIZER(WORKER_JOBS_MAX);
     pthread_mutex_init(&worker->mutex, NULL);
+    pthread_cond_init(&worker->idled, NULL);
     for (; worker->thread_count < size.threads; worker->thread_count++) {
         struct worker_thread *thread = &worker->threads[worker->thread_count];
         thread->worker = worker;
-        pthread_cond_init(&thread->changed, NULL);
-        int error = thread_start(&thread->id, "kv-worker", worker_run, thread);
+        const struct routine_options options = {
+            .name = "kv-worker", .run = run_jobs, .context = thread, .gives_way = gives_way};
+        int error = routine_create(&options, &thread->routine);
         if (error != 0) {
-            pthread_cond_destroy(&thread->changed);
             worker_destroy(worker);
             return error;
         }
@@ -195,16 +194,17 @@ void worker_destroy(struct worker *worker)
     pthread_mutex_lock(&worker->mutex);
     worker->stopping = true;
     for (uint32_t i = 0; i < worker->thread_count; i++) {
-        pthread_cond_signal(&worker->threads[i].changed);
+        while (worker->threads[i].job != NULL) {
+            pthread_cond_wait(&worker->idled, &worker->mutex);
+        }
     }
     pthread_mutex_unlock(&worker->mutex);
     for (uint32_t i = 0; i < worker->thread_count; i++) {
-        int failed = pthread_join(worker->threads[i].id, NULL);
-        ASSERT(failed == 0);
-        pthread_cond_destroy(&worker->threads[i].changed);
+        routine_destroy(worker->threads[i].routine);
     }
     ASSERT_CMP(worker->jobs.count, ==, 0);
     fair_queue_deinit(&worker->jobs);
+    pthread_cond_destroy(&worker->idled);
     pthread_mutex_destroy(&worker->mutex);
     free(worker);
 }

@@ -1,6 +1,9 @@
 /* Runs jobs that read the disk, or take long for another reason, so that they do not block an RPC thread.
  * Accounts (base/limits/budget.h) get equal shares of the time. An account's jobs start in order; a long one
- * runs a slice and is queued again. A worker has one thread, unless it is a pool. */
+ * runs a slice and is queued again. A worker uses one thread at a time, unless it is a pool.
+ *
+ * It borrows its threads as routine.h describes: an idle worker has none, and its jobs run in the
+ * scope in which it was created. */
 #ifndef BASE_WORKER_H
 #define BASE_WORKER_H
 

@@ -1,10 +1,10 @@
-/* See clients.h. Closing a client blocks, so an unused one is first retired, and a ticker closes it.
+/* See clients.h. Closing a client blocks, so an unused one is first retired, and a routine closes it.
  * Lock order: clients->mutex, then a library client's mutex. */
 #include "server/api/clients.h"
 
 #include "base/crc32c.h"
 #include "base/rpc/delegate.h"
-#include "base/threads/ticker.h"
+#include "base/threads/routine.h"
 #include "client/embedded.h"
 #include "proto/shard_hash.h"
 #include "server/api/memory.h"
@@ -43,7 +43,7 @@ struct api_clients {
     size_t open_count;
     size_t retired_count;
     struct config *config;
-    struct ticker *sweeper;
+    struct routine *sweeper; /* runs periodically while there are clients */
     bool stopped;
 };
 
@@ -71,7 +71,8 @@ static void retire(struct api_clients *clients, struct api_client *client)
     clients->retired_count++;
 }
 
-static void sweep(void *context)
+/* routine_fn */
+static uint64_t sweep(void *context)
 {
     struct api_clients *clients = context;
     uint64_t now_ns = clock_now_ns(clock_system());
@@ -93,6 +94,7 @@ static void sweep(void *context)
     struct api_client *retired = TAILQ_FIRST(&clients->retired);
     TAILQ_INIT(&clients->retired);
     clients->retired_count = 0;
+    bool has_clients = clients->open_count > 0;
     pthread_mutex_unlock(&clients->mutex);
     for (; retired != NULL; retired = next) {
         next = TAILQ_NEXT(retired, link);
@@ -101,6 +103,7 @@ static void sweep(void *context)
         charge_release(&retired->memory);
         free(retired);
     }
+    return has_clients ? routine_next_tick(now_ns, SWEEP_NS) : ROUTINE_WHEN_WOKEN;
 }
 
 /* Re-created controllers start with an empty config, while the groups keep serving. */
@@ -144,9 +147,7 @@ void api_clients_stop(struct api_clients *clients)
 void api_clients_destroy(struct api_clients *clients)
 {
     api_clients_stop(clients);
-    if (clients->sweeper != NULL) {
-        ticker_destroy(clients->sweeper);
-    }
+    routine_destroy(clients->sweeper);
     /* A handler releases its client just after it replies. */
     for (sweep(clients); api_clients_count(clients) > 0; sweep(clients)) {
         (void)nanosleep(&(struct timespec){.tv_nsec = NS_PER_MS}, NULL);
@@ -179,9 +180,10 @@ static int open_client(struct api_clients *clients, struct auth_identity *identi
     if (clients->config == NULL) {
         return ERR_UNAVAILABLE;
     }
+    const struct routine_options sweeper = {
+        .name = "api-clients", .run = sweep, .context = clients};
     if ((clients->open_count == clients->options.clients_max && !evict(clients)) ||
-        (clients->sweeper == NULL &&
-         ticker_create("api-clients", SWEEP_NS, sweep, clients, &clients->sweeper) != 0)) {
+        (clients->sweeper == NULL && routine_create(&sweeper, &clients->sweeper) != 0)) {
         return ERR_BUSY;
     }
     struct rpc *rpc = clients->options.rpc;
@@ -201,7 +203,9 @@ static int open_client(struct api_clients *clients, struct auth_identity *identi
     *client = (struct api_client){.hash = hash, .library = library, .identity = *identity};
     identity->forwarded = (struct buf){0};
     TAILQ_INSERT_HEAD(&clients->open, client, link);
-    clients->open_count++;
+    if (clients->open_count++ == 0) {
+        routine_wake(clients->sweeper);
+    }
     *out = client;
     return 0;
 }

@@ -1,13 +1,12 @@
-/* The driver's thread. Everything that happens becomes an event in a list under one mutex; the
- * thread takes the whole list, feeds the pure driver, and carries out its actions. Events are
+/* The driver's routine. Everything that happens becomes an event in a list under one mutex; the
+ * routine takes the whole list, feeds the pure driver, and carries out its actions. Events are
  * bounded by the driver's tasks: each has at most one answer under way. */
 #include "shardkv/move/mover_runtime.h"
 
 #include "base/assert.h"
 #include "base/log.h"
 #include "base/mutant.h"
-#include "base/threads/condition.h"
-#include "base/threads/thread.h"
+#include "base/threads/routine.h"
 #include "client/controller/controller_client.h"
 #include "proto/instance_id.h"
 #include "proto/messages/messages.h"
@@ -65,7 +64,7 @@ struct mover_runtime {
     struct node *node;
     struct kv_machine *machine;
     struct kv_service *service;
-    struct mover *mover; /* the thread's own, as are the channels, and: */
+    struct mover *mover; /* the routine's own, as are the channels, and: */
     struct txn_settler *settler;
     struct strain strain;
     struct clock_tick tick;
@@ -73,24 +72,29 @@ struct mover_runtime {
     struct channel channels[MOVER_CHANNELS_MAX];
     uint64_t call_count;
     char attention[TEXT_BYTES_MAX]; /* as it was told last */
-    pthread_t thread;
-    bool started;
 
     pthread_mutex_t mutex; /* guards the rest */
-    pthread_cond_t changed;
+    struct routine *routine; /* NULL: not started yet */
+    pthread_cond_t answered; /* `under_way` has fallen */
     struct event *first;
     struct event **last;
     uint32_t under_way; /* calls and proposals whose event has not come */
-    bool table_changed;
     bool leader;
-    bool lost_leadership;        /* since the thread last looked */
+    bool lost_leadership;        /* since the routine last looked */
     struct config_share *newest; /* NULL: none yet */
     struct raft_membership members;
     struct buf roles; /* heard, and not told yet */
-    bool stopping;
 };
 
 /* ---- events ---- */
+
+/* With the mutex held. */
+static void wake(struct mover_runtime *runtime)
+{
+    if (runtime->routine != NULL) {
+        routine_wake(runtime->routine);
+    }
+}
 
 /* For one thing that is begun; its end is event_post. */
 static struct event *event_begin(struct mover_runtime *runtime, enum event_kind kind, uint64_t id)
@@ -113,7 +117,8 @@ static void event_post(struct event *event)
     runtime->under_way--;
     *runtime->last = event;
     runtime->last = &event->next;
-    pthread_cond_broadcast(&runtime->changed);
+    wake(runtime);
+    pthread_cond_signal(&runtime->answered);
     pthread_mutex_unlock(&runtime->mutex);
 }
 
@@ -128,8 +133,7 @@ void mover_runtime_table_changed(void *context)
 {
     struct mover_runtime *runtime = context;
     pthread_mutex_lock(&runtime->mutex);
-    runtime->table_changed = true;
-    pthread_cond_broadcast(&runtime->changed);
+    wake(runtime);
     pthread_mutex_unlock(&runtime->mutex);
 }
 
@@ -143,8 +147,7 @@ void mover_runtime_role_changed(void *context, enum node_role role, uint64_t ter
     pthread_mutex_lock(&runtime->mutex);
     runtime->leader = role == NODE_LEADER;
     runtime->lost_leadership = runtime->lost_leadership || !runtime->leader;
-    runtime->table_changed = true;
-    pthread_cond_broadcast(&runtime->changed);
+    wake(runtime);
     pthread_mutex_unlock(&runtime->mutex);
 }
 
@@ -153,8 +156,7 @@ void mover_runtime_members_committed(void *context, const struct raft_membership
     struct mover_runtime *runtime = context;
     pthread_mutex_lock(&runtime->mutex);
     runtime->members = *membership;
-    runtime->table_changed = true;
-    pthread_cond_broadcast(&runtime->changed);
+    wake(runtime);
     pthread_mutex_unlock(&runtime->mutex);
 }
 
@@ -169,20 +171,18 @@ static void config_changed(void *context, const struct config *config)
     pthread_mutex_lock(&runtime->mutex);
     struct config_share *old = runtime->newest;
     runtime->newest = share;
-    runtime->table_changed = true;
-    pthread_cond_broadcast(&runtime->changed);
+    wake(runtime);
     pthread_mutex_unlock(&runtime->mutex);
     config_share_unref(old);
 }
 
-/* To be told by the thread: whoever is told writes them to the disk. */
+/* To be told by the routine: whoever is told writes them to the disk. */
 static void roles_changed(void *context, struct bytes roles)
 {
     struct mover_runtime *runtime = context;
     pthread_mutex_lock(&runtime->mutex);
     roles_message_queue(&runtime->roles, roles);
-    runtime->table_changed = true;
-    pthread_cond_broadcast(&runtime->changed);
+    wake(runtime);
     pthread_mutex_unlock(&runtime->mutex);
 }
 
@@ -628,16 +628,6 @@ static void tell_attention(struct mover_runtime *runtime)
     }
 }
 
-/* With the mutex held. Waits until there is something to do. */
-static void wait(struct mover_runtime *runtime, uint64_t wake_ns)
-{
-    while (!runtime->stopping && runtime->first == NULL && !runtime->table_changed) {
-        if (!condition_wait_until(&runtime->changed, &runtime->mutex, wake_ns)) {
-            return;
-        }
-    }
-}
-
 /* When to look again. */
 static uint64_t settle_txns(struct mover_runtime *runtime, struct config_share *newest,
                             uint64_t now_ns)
@@ -648,7 +638,7 @@ static uint64_t settle_txns(struct mover_runtime *runtime, struct config_share *
                                   node_log_time(runtime->node), now_ns);
 }
 
-/* On the leader. Returns when to call it again; the end of a tick wakes the thread. */
+/* On the leader. Returns when to call it again; the end of a tick wakes the routine. */
 static uint64_t tick_clock(struct mover_runtime *runtime, uint64_t now_ns)
 {
     if (runtime->tick_in_flight) {
@@ -672,63 +662,57 @@ static uint64_t tick_clock(struct mover_runtime *runtime, uint64_t now_ns)
     return UINT64_MAX;
 }
 
-static void *run(void *context)
+/* routine_fn */
+static uint64_t run(void *context)
 {
     struct mover_runtime *runtime = context;
     pthread_mutex_lock(&runtime->mutex);
-    while (!runtime->stopping) {
-        struct event *events = runtime->first;
-        runtime->first = NULL;
-        runtime->last = &runtime->first;
-        bool lost = runtime->lost_leadership;
-        bool leader = runtime->leader;
-        struct config_share *newest = config_share_ref(runtime->newest);
-        struct raft_membership members = runtime->members;
-        runtime->lost_leadership = false;
-        runtime->table_changed = false;
-        pthread_mutex_unlock(&runtime->mutex);
-
-        tell_roles(runtime, newest);
-        uint64_t now_ns = clock_now_ns(runtime->options.clock);
-        if (lost) {
-            mover_set_leader(runtime->mover, false);
-            runtime->tick = (struct clock_tick){0};
-        }
-        mover_set_leader(runtime->mover, leader);
-        if (newest != NULL) {
-            mover_set_newest(runtime->mover, newest);
-        }
-        mover_set_members(runtime->mover, &members);
-        mover_set_clock(runtime->mover, clock_wall_ns(runtime->options.clock) / NS_PER_US);
-        mover_set_group(runtime->mover, node_foundation(runtime->node),
-                        node_members_level(runtime->node));
-        mover_set_log_time(runtime->mover, node_log_time(runtime->node), now_ns);
-        mover_set_crowded(runtime->mover, leader && kv_machine_is_crowded(runtime->machine),
-                          now_ns);
-        mover_set_strained(runtime->mover,
-                           strain_look(&runtime->strain, node_waits(runtime->node), now_ns));
-        mover_set_full(runtime->mover, leader && !node_stores_more(runtime->node));
-        mover_set_ingest_bytes_max(runtime->mover, kv_ingest_bytes_max(runtime->machine));
-        mover_set_forgettable(runtime->mover, kv_live_forgettable(runtime->machine, leader));
-        struct kv_table *table = kv_machine_table(runtime->machine);
-        mover_set_table(runtime->mover, table);
-        kv_table_unref(table);
-        feed(runtime, events, now_ns);
-        mover_tick(runtime->mover, now_ns);
-        carry_out(runtime, now_ns);
-        tell_attention(runtime);
-        uint64_t wake_ns = mover_wake_ns(runtime->mover);
-        uint64_t settle_ns = leader ? settle_txns(runtime, newest, now_ns) : UINT64_MAX;
-        wake_ns = settle_ns < wake_ns ? settle_ns : wake_ns;
-        uint64_t tick_ns = leader ? tick_clock(runtime, now_ns) : UINT64_MAX;
-        wake_ns = tick_ns < wake_ns ? tick_ns : wake_ns;
-        config_share_unref(newest);
-
-        pthread_mutex_lock(&runtime->mutex);
-        wait(runtime, wake_ns);
-    }
+    struct event *events = runtime->first;
+    runtime->first = NULL;
+    runtime->last = &runtime->first;
+    bool lost = runtime->lost_leadership;
+    bool leader = runtime->leader;
+    struct config_share *newest = config_share_ref(runtime->newest);
+    struct raft_membership members = runtime->members;
+    runtime->lost_leadership = false;
     pthread_mutex_unlock(&runtime->mutex);
-    return NULL;
+
+    tell_roles(runtime, newest);
+    uint64_t now_ns = clock_now_ns(runtime->options.clock);
+    if (lost) {
+        mover_set_leader(runtime->mover, false);
+        runtime->tick = (struct clock_tick){0};
+    }
+    mover_set_leader(runtime->mover, leader);
+    if (newest != NULL) {
+        mover_set_newest(runtime->mover, newest);
+    }
+    mover_set_members(runtime->mover, &members);
+    mover_set_clock(runtime->mover, clock_wall_ns(runtime->options.clock) / NS_PER_US);
+    mover_set_group(runtime->mover, node_foundation(runtime->node),
+                    node_members_level(runtime->node));
+    mover_set_log_time(runtime->mover, node_log_time(runtime->node), now_ns);
+    mover_set_crowded(runtime->mover, leader && kv_machine_is_crowded(runtime->machine),
+                      now_ns);
+    mover_set_strained(runtime->mover,
+                       strain_look(&runtime->strain, node_waits(runtime->node), now_ns));
+    mover_set_full(runtime->mover, leader && !node_stores_more(runtime->node));
+    mover_set_ingest_bytes_max(runtime->mover, kv_ingest_bytes_max(runtime->machine));
+    mover_set_forgettable(runtime->mover, kv_live_forgettable(runtime->machine, leader));
+    struct kv_table *table = kv_machine_table(runtime->machine);
+    mover_set_table(runtime->mover, table);
+    kv_table_unref(table);
+    feed(runtime, events, now_ns);
+    mover_tick(runtime->mover, now_ns);
+    carry_out(runtime, now_ns);
+    tell_attention(runtime);
+    uint64_t wake_ns = mover_wake_ns(runtime->mover);
+    uint64_t settle_ns = leader ? settle_txns(runtime, newest, now_ns) : UINT64_MAX;
+    wake_ns = settle_ns < wake_ns ? settle_ns : wake_ns;
+    uint64_t tick_ns = leader ? tick_clock(runtime, now_ns) : UINT64_MAX;
+    wake_ns = tick_ns < wake_ns ? tick_ns : wake_ns;
+    config_share_unref(newest);
+    return wake_ns;
 }
 
 /* mover_options.steps */
@@ -786,7 +770,7 @@ int mover_runtime_create(const struct mover_runtime_options *options, struct mov
                                                          .context = runtime});
     runtime->last = &runtime->first;
     pthread_mutex_init(&runtime->mutex, NULL);
-    condition_init(&runtime->changed);
+    pthread_cond_init(&runtime->answered, NULL);
     *out = runtime;
     return 0;
 }
@@ -803,11 +787,14 @@ int mover_runtime_start(struct mover_runtime *runtime, struct node *node,
         controller_client_expect(runtime->controllers, config_share_get(table->config)->foundation);
     }
     kv_table_unref(table);
-    int error = thread_start(&runtime->thread, "kv-mover", run, runtime);
+    const struct routine_options routine = {.name = "kv-mover", .run = run, .context = runtime};
+    pthread_mutex_lock(&runtime->mutex);
+    int error = routine_create(&routine, &runtime->routine);
+    wake(runtime);
+    pthread_mutex_unlock(&runtime->mutex);
     if (error != 0) {
         return error;
     }
-    runtime->started = true;
     controller_client_warn(runtime->controllers);
     if (runtime->options.roles_heard != NULL) {
         controller_client_want_role_deltas(runtime->controllers, roles_changed);
@@ -815,24 +802,14 @@ int mover_runtime_start(struct mover_runtime *runtime, struct node *node,
     return controller_client_watch_latest(runtime->controllers, config_changed, runtime);
 }
 
-static void stop_thread(struct mover_runtime *runtime)
-{
-    pthread_mutex_lock(&runtime->mutex);
-    runtime->stopping = true;
-    pthread_cond_broadcast(&runtime->changed);
-    pthread_mutex_unlock(&runtime->mutex);
-    if (runtime->started) {
-        int failed = pthread_join(runtime->thread, NULL);
-        ASSERT(failed == 0);
-    }
-}
-
 void mover_runtime_destroy(struct mover_runtime *runtime)
 {
     if (runtime == NULL) {
         return;
     }
-    stop_thread(runtime);
+    if (runtime->routine != NULL) {
+        routine_stop(runtime->routine);
+    }
     txn_settler_destroy(runtime->settler);
     controller_client_destroy(runtime->controllers);
     for (uint32_t i = 0; i < MOVER_CHANNELS_MAX; i++) {
@@ -842,7 +819,7 @@ void mover_runtime_destroy(struct mover_runtime *runtime)
     }
     pthread_mutex_lock(&runtime->mutex);
     while (runtime->under_way > 0) {
-        pthread_cond_wait(&runtime->changed, &runtime->mutex);
+        pthread_cond_wait(&runtime->answered, &runtime->mutex);
     }
     struct event *event = runtime->first;
     pthread_mutex_unlock(&runtime->mutex);
@@ -854,7 +831,8 @@ void mover_runtime_destroy(struct mover_runtime *runtime)
     mover_destroy(runtime->mover);
     config_share_unref(runtime->newest);
     buf_deinit(&runtime->roles);
-    pthread_cond_destroy(&runtime->changed);
+    routine_destroy(runtime->routine);
+    pthread_cond_destroy(&runtime->answered);
     pthread_mutex_destroy(&runtime->mutex);
     free(runtime);
 }

@@ -3,6 +3,7 @@
 
 #include "base/bytes.h"
 #include "base/log.h"
+#include "base/threads/routine.h"
 #include "client/controller/controller_client.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
@@ -27,11 +28,11 @@ struct quota_exchange {
     bool closing;
 };
 
-static void again(struct quota_exchange *exchange, uint64_t delay_ns)
+static void poll_at(struct quota_exchange *exchange, uint64_t time_ns)
 {
     pthread_mutex_lock(&exchange->mutex);
     if (!exchange->closing) {
-        rpc_timer_set(exchange->timer, clock_now_ns(exchange->options.clock) + delay_ns);
+        rpc_timer_set(exchange->timer, time_ns);
     }
     pthread_mutex_unlock(&exchange->mutex);
 }
@@ -97,7 +98,9 @@ static void poll_quotas(void *context)
         clock_now_ns(exchange->options.clock) >= atomic_load(&exchange->next_call_ns)) {
         report(exchange);
     }
-    again(exchange, has_quotas ? QUOTA_POLL_NS : IDLE_POLL_NS);
+    uint64_t now_ns = clock_now_ns(exchange->options.clock);
+    poll_at(exchange,
+            has_quotas ? now_ns + QUOTA_POLL_NS : routine_next_tick(now_ns, IDLE_POLL_NS));
 }
 
 int quota_exchange_create(const struct quota_exchange_options *options, struct quota_exchange **out)
@@ -115,7 +118,7 @@ int quota_exchange_create(const struct quota_exchange_options *options, struct q
     controller_client_expect(exchange->controllers, options->controllers_instance_id);
     pthread_mutex_init(&exchange->mutex, NULL);
     exchange->timer = rpc_timer_create(options->rpc, poll_quotas, exchange);
-    again(exchange, QUOTA_POLL_NS);
+    poll_at(exchange, clock_now_ns(options->clock) + QUOTA_POLL_NS);
     *out = exchange;
     return 0;
 }

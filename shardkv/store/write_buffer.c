@@ -29,7 +29,7 @@
 #include "base/mutant.h"
 #include "base/rng.h"
 #include "base/scope.h"
-#include "base/threads/thread.h"
+#include "base/threads/routine.h"
 #include "shardkv/store/empty_span.h"
 #include "shardkv/store/memory/cache_warmer.h"
 #include "shardkv/store/memory/striped_lock.h"
@@ -66,7 +66,7 @@ struct write_buffer {
     struct cache_warmer *warmer;
     struct striped_lock gets;
     pthread_mutex_t mutex;
-    pthread_cond_t changed; /* a table was closed or is below, or `closing` */
+    pthread_cond_t changed; /* a table is below, or a limit or `error` has changed */
     struct recent_rows *open;
     uint64_t open_bytes_max; /* it is full at this size */
     bool open_is_part;       /* rows that belong to what it holds are yet to come: it stays open */
@@ -77,9 +77,8 @@ struct write_buffer {
     uint64_t closed_bytes; /* of those */
     uint64_t below_total;  /* of those, that are below */
     bool carrying;         /* closed[0] is on its way */
-    bool closing;
     int error; /* the first failure below, or that of the scope; final */
-    pthread_t thread;
+    struct routine *carrier; /* NULL: without_thread */
 };
 
 static void note_use(const struct write_buffer *buffer)
@@ -139,20 +138,17 @@ static bool may_carry(const struct write_buffer *buffer)
     return buffer->closed_count > 0 && !buffer->carrying && buffer->error == 0;
 }
 
-static void *carry_main(void *context)
+/* routine_fn. One table at a time, so that write_buffer_abandon need not wait for the others. */
+static uint64_t carry(void *context)
 {
     struct write_buffer *buffer = context;
-    thread_give_way();
     pthread_mutex_lock(&buffer->mutex);
-    while (!buffer->closing) {
-        if (may_carry(buffer)) {
-            carry_one(buffer);
-        } else {
-            pthread_cond_wait(&buffer->changed, &buffer->mutex);
-        }
+    if (may_carry(buffer)) {
+        carry_one(buffer);
     }
+    uint64_t next_ns = may_carry(buffer) ? 0 : ROUTINE_WHEN_WOKEN;
     pthread_mutex_unlock(&buffer->mutex);
-    return NULL;
+    return next_ns;
 }
 
 /* Until something has changed. With the mutex held. */
@@ -203,7 +199,9 @@ static void close_table(struct write_buffer *buffer)
     bool is_oversized = recent_rows_bytes(buffer->open) / 2 > buffer->options.table_bytes_max;
     open_table(buffer, is_oversized ? 0 : recent_rows_count(buffer->open));
     striped_lock_end_write(&buffer->gets);
-    pthread_cond_broadcast(&buffer->changed);
+    if (buffer->carrier != NULL) {
+        routine_wake(buffer->carrier);
+    }
 }
 
 /* All that was written before the call is below after it; a part whose rest is missing is not. */
@@ -781,6 +779,7 @@ static const struct store_ops buffer_ops = {
 
 static void destroy(struct write_buffer *buffer)
 {
+    routine_destroy(buffer->carrier);
     cache_warmer_destroy(buffer->warmer);
     recent_rows_unref(buffer->open);
     for (size_t i = 0; i < buffer->closed_count; i++) {
@@ -825,7 +824,9 @@ int write_buffer_open(const struct store *below, const struct write_buffer_optio
                     ? cache_warmer_create(below, buffer->cache, &buffer->warmer)
                     : 0;
     if (error == 0 && !buffer->options.without_thread) {
-        error = thread_start(&buffer->thread, "store-carry", carry_main, buffer);
+        const struct routine_options carrier = {
+            .name = "store-carry", .run = carry, .context = buffer, .gives_way = true};
+        error = routine_create(&carrier, &buffer->carrier);
     }
     if (error != 0) {
         destroy(buffer);
@@ -840,13 +841,6 @@ void write_buffer_abandon(struct store *store)
     struct write_buffer *buffer = store->store;
     if (buffer == NULL) {
         return;
-    }
-    pthread_mutex_lock(&buffer->mutex);
-    buffer->closing = true;
-    pthread_cond_broadcast(&buffer->changed);
-    pthread_mutex_unlock(&buffer->mutex);
-    if (!buffer->options.without_thread) {
-        pthread_join(buffer->thread, NULL);
     }
     destroy(buffer);
     *store = (struct store){0};

@@ -13,7 +13,7 @@
  * Rows that are below are kept in a cache (row_cache.h), which a get asks before it searches there.
  * So is a span of keys without any (empty_span.h).
  *
- * Threads: as store.h says; one thread of its own carries tables down, at a low priority. */
+ * Threads: as store.h says; a routine (routine.h) carries tables down, at a low priority. */
 #ifndef SHARDKV_STORE_WRITE_BUFFER_H
 #define SHARDKV_STORE_WRITE_BUFFER_H
 

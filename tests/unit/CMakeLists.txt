@@ -50,7 +50,7 @@ set(alone test_rpc_grpc test_rpc_room test_server_notify test_store test_store_d
     test_store_scopes
     test_controller_plan test_metrics)
 # A file runs under the thread sanitizer if it creates threads, itself or through a fixture.
-set(creates_threads "pthread_create|thread_start|rpc_create|worker_create|node_create|exporter_open|row_readers|warms_cache"
+set(creates_threads "pthread_create|thread_start|routine_create|rpc_create|worker_create|node_create|exporter_open|row_readers|warms_cache"
     "write_buffer_open|server_unlink_gently"
     "/(world|fake_cluster|node_fixture|kv_service_fixture|service_host)[.]h")
 list(JOIN creates_threads "|" creates_threads)
@@ -127,7 +127,7 @@ skv_test_library(test-store-faults SOURCES ../fault/store/faults.c USES base)
 skv_test_library(test-ctl-run SOURCES shardctl/ctl_run.c USES base PkgConfig::JANSSON PkgConfig::CMOCKA)
 skv_test_library(test-lin-brute SOURCES lin/lin_brute.c USES test-lin)
 
-unit_tests(base PkgConfig::JANSSON ALSO limits text)
+unit_tests(base PkgConfig::JANSSON ALSO limits text threads)
 unit_tests(proto test-messages)
 unit_tests(cluster/policy cluster-policy)
 unit_tests(cluster/placement cluster-placement)
@@ -176,6 +176,7 @@ target_link_options(test_clock_sampler PRIVATE
 target_link_options(test_grants PRIVATE -Wl,--wrap=clock_system,--wrap=rpc_stream_account,--wrap=rpc_stream_set_user
     -Wl,--wrap=rpc_stream_user,--wrap=rpc_stream_rest,--wrap=rpc_stream_finish,--wrap=rpc_stream_send
     -Wl,--wrap=rpc_stream_caller,--wrap=auth_account)
+target_link_options(test_routine PRIVATE -Wl,--wrap=pthread_create,--wrap=condition_wait_until)
 target_link_options(test_health PRIVATE -Wl,--wrap=node_status)
 target_link_options(test_gateway_writers PRIVATE -Wl,--wrap=node_members_level)
 target_link_options(test_redis_credentials PRIVATE

@@ -1,9 +1,10 @@
-/* Schedules tasks: see task.h. Only the locks of budgets are taken under streams->mutex. */
+/* Schedules tasks: see task.h. Only the locks of budgets and routines are taken under streams->mutex. */
 #include "server/api/streams/task.h"
 
 #include "base/assert.h"
 #include "base/min_max.h"
-#include "base/threads/thread.h"
+#include "base/scope.h"
+#include "base/threads/routine.h"
 #include "client/caller.h"
 #include "client/embedded.h"
 #include "server/api/status.h"
@@ -32,24 +33,30 @@ static const uint32_t SLOTS_MAX[SLOT_KINDS] = {
 
 TAILQ_HEAD(task_list, task);
 
+struct pool_thread { /* has a real one only while it is busy */
+    struct pool *pool;
+    struct routine *routine;
+    bool is_busy;
+};
+
 struct pool {
     struct api_streams *streams;
-    pthread_cond_t work;
     struct fair_queue queue;
-    uint32_t load; /* tasks that are queued or running */
     uint32_t thread_count;
     uint32_t threads_max;
-    pthread_t threads[BLOCKING_THREADS_MAX];
+    struct pool_thread threads[BLOCKING_THREADS_MAX];
 };
 
 struct api_streams {
     struct api_clients *clients;
     struct api_compression *compression;
+    struct scope *scope;
     atomic_bool stopping;
     struct budget slots[SLOT_KINDS];
     struct budget blocking_threads;
 
     pthread_mutex_t mutex; /* guards the rest */
+    pthread_cond_t drained; /* `all` is empty */
     struct task_list all;
     struct task_list deferred; /* their accounts have no blocking thread left */
     struct pool pools[2];      /* indexed by task.on_blocking_pool */
@@ -267,14 +274,30 @@ static void close_task(struct task *task)
     api_client_release(task->client);
 }
 
-static void *pool_main(void *context);
+static uint64_t run_tasks(void *context);
 
-/* Mutex held, as for the next five. False: the pool has no thread, and cannot start one. */
+/* Mutex held, as for the next five. NULL: all are busy. */
+static struct pool_thread *idle_thread(struct pool *pool)
+{
+    for (uint32_t i = 0; i < pool->thread_count; i++) {
+        if (!pool->threads[i].is_busy) {
+            return &pool->threads[i];
+        }
+    }
+    return NULL;
+}
+
+/* False: the pool has no thread, and cannot get one. */
 static bool staff(struct pool *pool)
 {
-    if (pool->load >= pool->thread_count && pool->thread_count < pool->threads_max &&
-        thread_start(&pool->threads[pool->thread_count], "api-streams", pool_main, pool) == 0) {
-        pool->thread_count++;
+    if (pool->thread_count < pool->threads_max && idle_thread(pool) == NULL) {
+        struct pool_thread *thread = &pool->threads[pool->thread_count];
+        const struct routine_options options = {
+            .name = "api-streams", .run = run_tasks, .context = thread};
+        thread->pool = pool;
+        struct scope *scope = scope_enter(pool->streams->scope);
+        pool->thread_count += routine_create(&options, &thread->routine) == 0;
+        (void)scope_enter(scope);
     }
     return pool->thread_count > 0;
 }
@@ -282,12 +305,14 @@ static bool staff(struct pool *pool)
 static void make_runnable(struct task *task)
 {
     struct pool *pool = &task->streams->pools[task->on_blocking_pool];
-    if (!staff(pool)) {
-        pool = &task->streams->pools[task->kind->blocks]; /* task_start has staffed this one */
-    }
+    bool is_staffed = staff(pool);
+    ASSERT(is_staffed); /* after task_start's routine, creating another cannot fail */
     fair_queue_push(&pool->queue, &task->item);
-    pool->load++;
-    pthread_cond_signal(&pool->work);
+    struct pool_thread *thread = idle_thread(pool);
+    if (thread != NULL) {
+        thread->is_busy = true;
+        routine_wake(thread->routine);
+    }
 }
 
 /* A blocking step may wait for seconds, so the order of the queue alone would not be fair. */
@@ -324,11 +349,6 @@ static void wake(struct task *task)
     }
 }
 
-static bool is_drained(struct api_streams *streams)
-{
-    return atomic_load(&streams->stopping) && TAILQ_EMPTY(&streams->all);
-}
-
 /* Mutex held, but released while the task runs. */
 static void run(struct pool *pool, struct task *task)
 {
@@ -344,13 +364,15 @@ static void run(struct pool *pool, struct task *task)
         rpc_timer_set(task->timer, wake_ns);
     }
     pthread_mutex_lock(&streams->mutex);
-    pool->load--;
     fair_queue_bill(&pool->queue, task->account, clock_now_ns(clock_system()) - began_ns);
     if (task->on_blocking_pool) {
         release_thread(task);
     }
     if (closes) {
         TAILQ_REMOVE(&streams->all, task, all_link);
+        if (TAILQ_EMPTY(&streams->all)) {
+            pthread_cond_signal(&streams->drained);
+        }
         unref(task);
     } else if (task->ended || task->woken || wake_ns == TASK_AGAIN) {
         task->on_blocking_pool = task->on_blocking_pool || task->ended;
@@ -360,28 +382,18 @@ static void run(struct pool *pool, struct task *task)
     }
 }
 
-static void wake_threads(struct api_streams *streams)
+/* routine_fn */
+static uint64_t run_tasks(void *context)
 {
-    pthread_cond_broadcast(&streams->pools[0].work);
-    pthread_cond_broadcast(&streams->pools[1].work);
-}
-
-static void *pool_main(void *context)
-{
-    struct pool *pool = context;
-    struct api_streams *streams = pool->streams;
-    pthread_mutex_lock(&streams->mutex);
-    while (!is_drained(streams)) {
-        const struct fair_item *item = fair_queue_pop(&pool->queue);
-        if (item == NULL) {
-            pthread_cond_wait(&pool->work, &streams->mutex);
-        } else {
-            run(pool, item->context);
-        }
+    struct pool_thread *thread = context;
+    struct pool *pool = thread->pool;
+    pthread_mutex_lock(&pool->streams->mutex);
+    for (const struct fair_item *item; (item = fair_queue_pop(&pool->queue)) != NULL;) {
+        run(pool, item->context);
     }
-    wake_threads(streams);
-    pthread_mutex_unlock(&streams->mutex);
-    return NULL;
+    thread->is_busy = false;
+    pthread_mutex_unlock(&pool->streams->mutex);
+    return ROUTINE_WHEN_WOKEN;
 }
 
 void task_wake(void *context)
@@ -467,6 +479,8 @@ struct api_streams *api_streams_create(struct api_clients *clients,
     struct api_streams *streams = mem_calloc(1, sizeof(*streams));
     streams->clients = clients;
     streams->compression = compression;
+    streams->scope = scope_current();
+    pthread_cond_init(&streams->drained, NULL);
     pthread_mutex_init(&streams->mutex, NULL);
     TAILQ_INIT(&streams->all);
     TAILQ_INIT(&streams->deferred);
@@ -478,7 +492,6 @@ struct api_streams *api_streams_create(struct api_clients *clients,
         struct pool *pool = &streams->pools[i];
         pool->streams = streams;
         pool->threads_max = i == 0 ? QUICK_THREADS_MAX : BLOCKING_THREADS_MAX;
-        pthread_cond_init(&pool->work, NULL);
     }
     return streams;
 }
@@ -495,27 +508,24 @@ void api_streams_stop(struct api_streams *streams)
     for (struct task *at = TAILQ_FIRST(&streams->all); at != NULL; at = TAILQ_NEXT(at, all_link)) {
         wake(at);
     }
-    wake_threads(streams);
     pthread_mutex_unlock(&streams->mutex);
 }
 
 void api_streams_destroy(struct api_streams *streams)
 {
     api_streams_stop(streams);
-    pthread_mutex_lock(&streams->mutex); /* a pool can grow until the last task has closed */
-    for (size_t i = 0; i < 2; i++) {
-        for (uint32_t k = 0; k < streams->pools[i].thread_count; k++) {
-            pthread_mutex_unlock(&streams->mutex);
-            pthread_join(streams->pools[i].threads[k], NULL);
-            pthread_mutex_lock(&streams->mutex);
-        }
+    pthread_mutex_lock(&streams->mutex);
+    while (!TAILQ_EMPTY(&streams->all)) {
+        pthread_cond_wait(&streams->drained, &streams->mutex);
     }
-    ASSERT(TAILQ_EMPTY(&streams->all));
     pthread_mutex_unlock(&streams->mutex);
     for (size_t i = 0; i < 2; i++) {
-        pthread_cond_destroy(&streams->pools[i].work);
+        for (uint32_t k = 0; k < streams->pools[i].thread_count; k++) {
+            routine_destroy(streams->pools[i].threads[k].routine);
+        }
         fair_queue_deinit(&streams->pools[i].queue);
     }
+    pthread_cond_destroy(&streams->drained);
     pthread_mutex_destroy(&streams->mutex);
     free(streams);
 }

@@ -1,10 +1,10 @@
-/* See row_readers.h. `next` gives lookups out; the mutex guards who is at it, and the threads sleep
- * on `work`. */
+/* See row_readers.h. `next` gives lookups out; the mutex guards who is at it. Each reader is a
+ * routine, so it has a thread only while runs keep coming. */
 #include "shardkv/machine/read/row_readers.h"
 
 #include "base/assert.h"
 #include "base/threads/cpu_count.h"
-#include "base/threads/thread.h"
+#include "base/threads/routine.h"
 #include "shardkv/machine/keys.h"
 
 #include <pthread.h>
@@ -27,8 +27,7 @@ enum {
 
 struct row_reader {
     struct row_readers *readers;
-    pthread_t thread;
-    pthread_cond_t work; /* `invited`, or `closing` */
+    struct routine *routine;
     bool invited;
 };
 
@@ -52,7 +51,6 @@ struct row_readers {
     pthread_mutex_t mutex; /* guards what is below, and `invited` */
     pthread_cond_t idle;   /* `busy` is 0 */
     uint32_t busy;
-    bool closing;
     uint32_t thread_count;
     struct row_reader threads[ROW_READERS_MAX];
 };
@@ -92,16 +90,13 @@ static size_t take_part(struct row_readers *readers)
     return taken;
 }
 
-static void *reader_main(void *context)
+/* routine_fn */
+static uint64_t accept_invitation(void *context)
 {
     struct row_reader *reader = context;
     struct row_readers *readers = reader->readers;
     pthread_mutex_lock(&readers->mutex);
-    while (!readers->closing) {
-        if (!reader->invited) {
-            pthread_cond_wait(&reader->work, &readers->mutex);
-            continue;
-        }
+    if (reader->invited) {
         reader->invited = false;
         readers->busy++;
         pthread_mutex_unlock(&readers->mutex);
@@ -113,7 +108,7 @@ static void *reader_main(void *context)
         }
     }
     pthread_mutex_unlock(&readers->mutex);
-    return NULL;
+    return ROUTINE_WHEN_WOKEN;
 }
 
 /* Threads beside the caller: one for each other core, or all when lookups wait for the disk. */
@@ -137,7 +132,7 @@ void row_readers_run(struct row_readers *readers, struct row_lookup *lookups, si
     pthread_mutex_lock(&readers->mutex);
     for (uint32_t i = 0; i < invited; i++) {
         readers->threads[i].invited = true;
-        pthread_cond_signal(&readers->threads[i].work);
+        routine_wake(readers->threads[i].routine);
     }
     pthread_mutex_unlock(&readers->mutex);
 
@@ -193,8 +188,9 @@ int row_readers_create(const struct store *store, const struct row_readers_optio
     while (error == 0 && readers->thread_count < ROW_READERS_MAX) {
         struct row_reader *reader = &readers->threads[readers->thread_count];
         reader->readers = readers;
-        pthread_cond_init(&reader->work, NULL);
-        error = thread_start(&reader->thread, "row-reader", reader_main, reader);
+        const struct routine_options routine = {
+            .name = "row-reader", .run = accept_invitation, .context = reader};
+        error = routine_create(&routine, &reader->routine);
         readers->thread_count += error == 0;
     }
     if (error != 0) {
@@ -210,15 +206,8 @@ void row_readers_destroy(struct row_readers *readers)
     if (readers == NULL) {
         return;
     }
-    pthread_mutex_lock(&readers->mutex);
-    readers->closing = true;
     for (uint32_t i = 0; i < readers->thread_count; i++) {
-        pthread_cond_signal(&readers->threads[i].work);
-    }
-    pthread_mutex_unlock(&readers->mutex);
-    for (uint32_t i = 0; i < readers->thread_count; i++) {
-        pthread_join(readers->threads[i].thread, NULL);
-        pthread_cond_destroy(&readers->threads[i].work);
+        routine_destroy(readers->threads[i].routine);
     }
     pthread_cond_destroy(&readers->idle);
     pthread_mutex_destroy(&readers->mutex);

@@ -1,4 +1,4 @@
-/* Looks many rows up at once, with threads of its own beside the caller's. A search in large tables
+/* Looks many rows up at once, with further threads beside the caller's. A search in large tables
  * takes 10 µs or more, and one that waits for the disk much longer: one after the other, a thousand
  * gets would take as long as all of that together.
  *

@@ -1,16 +1,15 @@
-/* See scrubber.h. The thread does what can be done now, and sleeps until something changes or is due. It has
+/* See scrubber.h. The routine does what can be done now, and sleeps until something changes or is due. It has
  * at most one proposal and one comparison out; their ends wake it. */
 #include "shardkv/service/checksum/scrubber.h"
 
-#include "base/assert.h"
 #include "base/backoff.h"
 #include "base/log.h"
-#include "base/threads/condition.h"
-#include "base/threads/thread.h"
+#include "base/threads/routine.h"
 #include "shardkv/machine/checksum/kv_sample.h"
 #include "shardkv/store/store_failure.h"
 
 #include <inttypes.h>
+#include <pthread.h>
 #include <stdlib.h>
 
 enum { SLICES_A_SECOND = 16, SLICE_BYTES_MIN = 64 * 1024 };
@@ -31,9 +30,9 @@ enum { SLICES_A_SECOND = 16, SLICE_BYTES_MIN = 64 * 1024 };
 struct scrubber {
     struct scrubber_options options;
     uint64_t rate_bytes;
-    pthread_t thread;
+    struct routine *routine;
 
-    /* the thread's own */
+    /* the routine's own */
     uint64_t started_ns;
     uint64_t count_from_ns; /* not earlier, to keep the rate */
     uint64_t act_from_ns;   /* what has to do with the group */
@@ -47,9 +46,6 @@ struct scrubber {
     bool misses_somebody; /* at the last mark: nobody waits for him again */
 
     pthread_mutex_t mutex; /* guards the rest */
-    pthread_cond_t changed;
-    bool stopping;
-    bool woken;
     bool proposing;
     bool comparing;
     bool copy_sent;
@@ -65,8 +61,7 @@ static void wake(struct scrubber *scrubber, bool *ended)
     if (ended != NULL) {
         *ended = false;
     }
-    scrubber->woken = true;
-    pthread_cond_broadcast(&scrubber->changed);
+    routine_wake(scrubber->routine);
     pthread_mutex_unlock(&scrubber->mutex);
 }
 
@@ -395,32 +390,16 @@ static uint64_t lead(struct scrubber *scrubber, uint64_t now_ns)
                                                                          : due;
 }
 
-/* ---- the thread --------------------------------------------------------------------------------- */
+/* ---- the routine ---- */
 
-static void sleep_until(struct scrubber *scrubber, uint64_t wake_ns)
-{
-    while (!scrubber->stopping && !scrubber->woken) {
-        if (!condition_wait_until(&scrubber->changed, &scrubber->mutex, wake_ns)) {
-            return;
-        }
-    }
-}
-
-static void *run(void *context)
+/* routine_fn */
+static uint64_t run(void *context)
 {
     struct scrubber *scrubber = context;
-    pthread_mutex_lock(&scrubber->mutex);
-    while (!scrubber->stopping) {
-        scrubber->woken = false;
-        pthread_mutex_unlock(&scrubber->mutex);
-        uint64_t now_ns = clock_now_ns(scrubber->options.clock);
-        uint64_t count_ns = count(scrubber, now_ns);
-        uint64_t lead_ns = lead(scrubber, now_ns);
-        pthread_mutex_lock(&scrubber->mutex);
-        sleep_until(scrubber, count_ns < lead_ns ? count_ns : lead_ns);
-    }
-    pthread_mutex_unlock(&scrubber->mutex);
-    return NULL;
+    uint64_t now_ns = clock_now_ns(scrubber->options.clock);
+    uint64_t count_ns = count(scrubber, now_ns);
+    uint64_t lead_ns = lead(scrubber, now_ns);
+    return count_ns < lead_ns ? count_ns : lead_ns;
 }
 
 int scrubber_create(const struct scrubber_options *options, struct scrubber **out)
@@ -430,35 +409,28 @@ int scrubber_create(const struct scrubber_options *options, struct scrubber **ou
     scrubber->rate_bytes = options->rate_bytes > 0 ? options->rate_bytes : SCRUB_RATE_DEFAULT;
     scrubber->started_ns = clock_now_ns(options->clock);
     pthread_mutex_init(&scrubber->mutex, NULL);
-    condition_init(&scrubber->changed);
-    int error = thread_start(&scrubber->thread, "kv-scrub", run, scrubber);
+    const struct routine_options routine = {.name = "kv-scrub", .run = run, .context = scrubber};
+    int error = routine_create(&routine, &scrubber->routine);
     if (error != 0) {
-        scrubber->stopping = true;
         scrubber_destroy(scrubber);
         return error;
     }
+    routine_wake(scrubber->routine);
     *out = scrubber;
     return 0;
 }
 
 void scrubber_stop(struct scrubber *scrubber)
 {
-    if (scrubber == NULL) {
-        return;
+    if (scrubber != NULL) {
+        routine_stop(scrubber->routine);
     }
-    pthread_mutex_lock(&scrubber->mutex);
-    scrubber->stopping = true;
-    pthread_cond_broadcast(&scrubber->changed);
-    pthread_mutex_unlock(&scrubber->mutex);
-    int failed = pthread_join(scrubber->thread, NULL);
-    ASSERT(failed == 0);
 }
 
 void scrubber_destroy(struct scrubber *scrubber)
 {
     if (scrubber != NULL) {
-        ASSERT(scrubber->stopping);
-        pthread_cond_destroy(&scrubber->changed);
+        routine_destroy(scrubber->routine);
         pthread_mutex_destroy(&scrubber->mutex);
         free(scrubber);
     }

@@ -1,4 +1,4 @@
-/* Drives the scrub (shardkv/machine/checksum/scrub_state.h): one thread that counts this replica's rows at a gentle
+/* Drives the scrub (shardkv/machine/checksum/scrub_state.h): a routine that counts this replica's rows at a gentle
  * rate when the log has marked some, and, where this replica leads, marks one shard after the other, has
  * the others say what they count, and puts the judgement into the log. What matters is replicated, so a
  * new leader's scrubber goes on where the old one was.
@@ -32,7 +32,7 @@ struct scrubber_options {
 
 int scrubber_create(const struct scrubber_options *options,
                     struct scrubber **out) MUST_USE; /* gives */
-/* Waits until its thread has ended: after node_stop, before comparer_destroy, which ends what it has
+/* Waits until it has stopped working: after node_stop, before comparer_destroy, which ends what it has
  * asked. Then it may be destroyed. NULL is fine for both. */
 void scrubber_stop(struct scrubber *scrubber);
 void scrubber_destroy(struct scrubber *scrubber);

@@ -45,7 +45,7 @@ static int propose(const struct expiry_sweep *sweep, const struct kv_command *co
     blob_unref(blob);
     if (error == 0) {
         for (int ms = 0; ms < PROPOSAL_WAIT_MS && !atomic_load(&proposal->finished) &&
-                         !queue_is_closed(sweep->stop);
+                         !atomic_load(sweep->stop);
              ms++) {
             thread_rest(NS_PER_MS, NS_PER_MS);
         }
@@ -109,7 +109,7 @@ static void end_round(struct expiry_sweep *sweep)
 /* False: the round is over, or cannot continue. */
 static bool step(struct expiry_sweep *sweep)
 {
-    if (queue_is_closed(sweep->stop) || !node_is_leader(sweep->node) ||
+    if (atomic_load(sweep->stop) || !node_is_leader(sweep->node) ||
         (sweep->search.next.size == 0 && !find_shard(sweep)) || search_and_drop(sweep) != 0) {
         end_round(sweep);
         return false;

@@ -4,14 +4,15 @@
 #define SHARDKV_SERVICE_SPACE_EXPIRY_SWEEP_H
 
 #include "base/containers/array.h"
-#include "base/threads/queue.h"
 #include "raft/runtime/node.h"
 #include "shardkv/machine/expiry_index.h"
+
+#include <stdatomic.h>
 
 struct expiry_sweep { /* the owner sets the first three fields, and zeroes the rest */
     struct node *node;
     struct kv_machine *machine;
-    struct queue *stop; /* all functions return soon after it is closed */
+    const atomic_bool *stop; /* all functions return soon after it is set */
 
     uint32_t shard;
     uint64_t shard_version; /* when its search began */

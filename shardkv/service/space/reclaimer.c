@@ -5,7 +5,7 @@
 #include "base/log.h"
 #include "base/metrics.h"
 #include "base/rng.h"
-#include "base/threads/queue.h"
+#include "base/threads/routine.h"
 #include "base/threads/thread.h"
 #include "shardkv/service/space/expiry_sweep.h"
 #include "shardkv/service/space/reclaim_policy.h"
@@ -38,15 +38,15 @@ struct pass_result {
 struct reclaimer {
     struct reclaimer_options options;
     struct state_machine machine;
-    struct queue *wakeups; /* closed to stop the thread */
-    pthread_t thread;
+    struct routine *routine;
+    atomic_bool stopping;
 
     pthread_mutex_t mutex; /* guards the tickets and the result */
     uint64_t base_ticket;  /* random, so that a restart invalidates the tickets */
     uint64_t requested_ticket, finished_ticket;
     struct pass_result result;
 
-    /* The thread's own: */
+    /* The routine's own: */
     struct expiry_sweep sweep;
     struct reclaim_state state;
     struct rng rng;
@@ -71,7 +71,7 @@ static struct pass_result run_pass(struct reclaimer *reclaimer, bool requested)
     store_space_poll(rocksdb, &state->space);
     uint64_t before = state->space.file_bytes;
     int error = reclaimer->machine.ops->flush(reclaimer->machine.sm);
-    if (!queue_is_closed(reclaimer->wakeups)) {
+    if (!atomic_load(&reclaimer->stopping)) {
         error = store_failure_stop(error, "flush before a compaction");
     }
     store_space_poll(rocksdb, &state->space);
@@ -103,7 +103,7 @@ static void catch_up(struct reclaimer *reclaimer)
     struct node_status status;
     node_status(reclaimer->options.node, &status);
     for (int i = 0;
-         i < CATCH_UP_CHECKS && !queue_is_closed(reclaimer->wakeups) &&
+         i < CATCH_UP_CHECKS && !atomic_load(&reclaimer->stopping) &&
          reclaimer->machine.ops->applied(reclaimer->machine.sm).index < status.raft.last.index;
          i++) {
         thread_rest(CATCH_UP_CHECK_NS, CATCH_UP_CHECK_NS);
@@ -172,18 +172,17 @@ static void tick(struct reclaimer *reclaimer)
     state->stale_bytes = reclaimer->sweep.dropped_bytes;
 }
 
-static void *run(void *context)
+static uint64_t next_tick_ns(void)
 {
-    struct reclaimer *reclaimer = context;
-    for (;;) {
-        void *wakeup = NULL;
-        (void)queue_pop(reclaimer->wakeups, &wakeup, 1, clock_now_ns(clock_system()) + TICK_NS);
-        if (queue_is_closed(reclaimer->wakeups)) {
-            return NULL;
-        }
-        serve_request(reclaimer);
-        tick(reclaimer);
-    }
+    return routine_next_tick(clock_now_ns(clock_system()), TICK_NS);
+}
+
+/* routine_fn */
+static uint64_t run(void *context)
+{
+    serve_request(context);
+    tick(context);
+    return next_tick_ns();
 }
 
 int reclaimer_create(const struct reclaimer_options *options, struct reclaimer **out)
@@ -191,18 +190,19 @@ int reclaimer_create(const struct reclaimer_options *options, struct reclaimer *
     struct reclaimer *reclaimer = mem_calloc(1, sizeof(*reclaimer));
     reclaimer->options = *options;
     reclaimer->machine = kv_machine_ops(options->machine);
-    reclaimer->wakeups = queue_create((struct queue_limits){.items_max = 1, .bytes_max = 1});
     reclaimer->sweep = (struct expiry_sweep){
-        .node = options->node, .machine = options->machine, .stop = reclaimer->wakeups};
+        .node = options->node, .machine = options->machine, .stop = &reclaimer->stopping};
     rng_init(&reclaimer->rng, rng_seed_from_system());
     reclaimer->base_ticket = rng_next(&reclaimer->rng) / 2;
     reclaimer->requested_ticket = reclaimer->base_ticket;
     reclaimer->finished_ticket = reclaimer->base_ticket;
     reclaimer->rested_since_ms = now_ms();
     pthread_mutex_init(&reclaimer->mutex, NULL);
-    int error = thread_start(&reclaimer->thread, "reclaim", run, reclaimer);
+    const struct routine_options routine = {
+        .name = "reclaim", .run = run, .context = reclaimer, .first_run_ns = next_tick_ns()};
+    int error = routine_create(&routine, &reclaimer->routine);
     if (error != 0) {
-        queue_close(reclaimer->wakeups);
+        reclaimer->stopping = true;
         reclaimer_destroy(reclaimer);
         return error;
     }
@@ -212,10 +212,9 @@ int reclaimer_create(const struct reclaimer_options *options, struct reclaimer *
 
 void reclaimer_stop(struct reclaimer *reclaimer)
 {
-    if (reclaimer != NULL && !queue_is_closed(reclaimer->wakeups)) {
-        queue_close(reclaimer->wakeups);
+    if (reclaimer != NULL && !atomic_exchange(&reclaimer->stopping, true)) {
         store_space_stop(reclaimer->options.rocksdb);
-        pthread_join(reclaimer->thread, NULL);
+        routine_stop(reclaimer->routine);
     }
 }
 
@@ -225,9 +224,7 @@ void reclaimer_destroy(struct reclaimer *reclaimer)
         return;
     }
     reclaimer_stop(reclaimer);
-    void *wakeup = NULL;
-    (void)queue_pop(reclaimer->wakeups, &wakeup, 1, 0);
-    queue_destroy(reclaimer->wakeups);
+    routine_destroy(reclaimer->routine);
     expiry_sweep_deinit(&reclaimer->sweep);
     pthread_mutex_destroy(&reclaimer->mutex);
     free(reclaimer);
@@ -238,7 +235,7 @@ uint64_t reclaimer_request(struct reclaimer *reclaimer)
     pthread_mutex_lock(&reclaimer->mutex);
     uint64_t ticket = ++reclaimer->requested_ticket;
     pthread_mutex_unlock(&reclaimer->mutex);
-    (void)!queue_push(reclaimer->wakeups, reclaimer, 0); /* if it is full, a wakeup is pending */
+    routine_wake(reclaimer->routine);
     return ticket;
 }
 

@@ -1,4 +1,4 @@
-/* The thread that returns a replica's unused disk space: when reclaim_policy.h says so, and on
+/* The routine that returns a replica's unused disk space: when reclaim_policy.h says so, and on
  * request (Admin.Compact). On the leader it also runs the expiry sweep (expiry_sweep.h). */
 #ifndef SHARDKV_SERVICE_SPACE_RECLAIMER_H
 #define SHARDKV_SERVICE_SPACE_RECLAIMER_H
@@ -18,7 +18,7 @@ struct reclaimer_options { /* all outlive the reclaimer */
 
 int reclaimer_create(const struct reclaimer_options *options,
                      struct reclaimer **out) MUST_USE; /* gives */
-/* Cancels a running pass and joins the thread. Both accept NULL. */
+/* Cancels a running pass and waits for it. Both accept NULL. */
 void reclaimer_stop(struct reclaimer *reclaimer);
 void reclaimer_destroy(struct reclaimer *reclaimer);
 

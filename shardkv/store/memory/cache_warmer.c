@@ -2,7 +2,7 @@
 #include "shardkv/store/memory/cache_warmer.h"
 
 #include "base/clock.h"
-#include "base/threads/condition.h"
+#include "base/threads/routine.h"
 #include "base/threads/thread.h"
 
 #include <stdlib.h>
@@ -24,11 +24,12 @@ struct pass {
 struct cache_warmer {
     struct store store;
     struct row_cache *cache;
-    pthread_t thread;
-    pthread_cond_t changed;
+    struct routine *routine;
+    struct pass pass; /* the routine's own */
+    pthread_cond_t step_ended;
     pthread_mutex_t mutex; /* guards the rest */
     uint64_t resume_ns;
-    bool requested, in_pass, in_step, stopping;
+    bool requested, in_pass, in_step;
 };
 
 /* Returns whether the pass continues. */
@@ -85,35 +86,21 @@ static void advance(struct cache_warmer *warmer, struct pass *pass)
     pthread_mutex_lock(&warmer->mutex);
     warmer->in_step = false;
     warmer->in_pass = warmer->in_pass && more;
-    pthread_cond_broadcast(&warmer->changed);
+    pthread_cond_broadcast(&warmer->step_ended);
 }
 
-static void *run(void *context)
+/* routine_fn */
+static uint64_t run(void *context)
 {
     struct cache_warmer *warmer = context;
-    struct pass pass = {0};
-    thread_give_way();
     pthread_mutex_lock(&warmer->mutex);
-    while (!warmer->stopping) {
-        uint64_t now_ns = clock_now_ns(clock_system());
-        if (!warmer->requested && !warmer->in_pass) {
-            pthread_cond_wait(&warmer->changed, &warmer->mutex);
-        } else if (now_ns < warmer->resume_ns) {
-            condition_wait_for(&warmer->changed, &warmer->mutex, warmer->resume_ns - now_ns);
-        } else {
-            advance(warmer, &pass);
-        }
+    if ((warmer->requested || warmer->in_pass) &&
+        clock_now_ns(clock_system()) >= warmer->resume_ns) {
+        advance(warmer, &warmer->pass);
     }
+    uint64_t next_ns = warmer->requested || warmer->in_pass ? warmer->resume_ns : ROUTINE_WHEN_WOKEN;
     pthread_mutex_unlock(&warmer->mutex);
-    buf_deinit(&pass.next_key);
-    return NULL;
-}
-
-static void release(struct cache_warmer *warmer)
-{
-    pthread_cond_destroy(&warmer->changed);
-    pthread_mutex_destroy(&warmer->mutex);
-    free(warmer);
+    return next_ns;
 }
 
 int cache_warmer_create(const struct store *store, struct row_cache *cache,
@@ -121,13 +108,16 @@ int cache_warmer_create(const struct store *store, struct row_cache *cache,
 {
     struct cache_warmer *warmer = mem_alloc(sizeof(*warmer));
     *warmer = (struct cache_warmer){.store = *store, .cache = cache, .requested = true};
-    condition_init(&warmer->changed);
+    pthread_cond_init(&warmer->step_ended, NULL);
     pthread_mutex_init(&warmer->mutex, NULL);
-    int error = thread_start(&warmer->thread, "cache-warmer", run, warmer);
+    const struct routine_options options = {
+        .name = "cache-warmer", .run = run, .context = warmer, .gives_way = true};
+    int error = routine_create(&options, &warmer->routine);
     if (error != 0) {
-        release(warmer);
+        cache_warmer_destroy(warmer);
         return error;
     }
+    routine_wake(warmer->routine);
     *out = warmer;
     return 0;
 }
@@ -137,12 +127,11 @@ void cache_warmer_destroy(struct cache_warmer *warmer)
     if (warmer == NULL) {
         return;
     }
-    pthread_mutex_lock(&warmer->mutex);
-    warmer->stopping = true;
-    pthread_cond_broadcast(&warmer->changed);
-    pthread_mutex_unlock(&warmer->mutex);
-    pthread_join(warmer->thread, NULL);
-    release(warmer);
+    routine_destroy(warmer->routine);
+    buf_deinit(&warmer->pass.next_key);
+    pthread_cond_destroy(&warmer->step_ended);
+    pthread_mutex_destroy(&warmer->mutex);
+    free(warmer);
 }
 
 void cache_warmer_request(struct cache_warmer *warmer)
@@ -153,7 +142,7 @@ void cache_warmer_request(struct cache_warmer *warmer)
     pthread_mutex_lock(&warmer->mutex);
     warmer->requested = true;
     warmer->resume_ns = clock_now_ns(clock_system()) + QUIET_NS;
-    pthread_cond_broadcast(&warmer->changed);
+    routine_wake(warmer->routine);
     pthread_mutex_unlock(&warmer->mutex);
 }
 
@@ -166,7 +155,7 @@ void cache_warmer_cancel(struct cache_warmer *warmer)
     warmer->requested = false;
     warmer->in_pass = false;
     while (warmer->in_step) {
-        pthread_cond_wait(&warmer->changed, &warmer->mutex);
+        pthread_cond_wait(&warmer->step_ended, &warmer->mutex);
     }
     pthread_mutex_unlock(&warmer->mutex);
 }

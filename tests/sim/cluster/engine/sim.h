@@ -54,6 +54,7 @@ struct sim_host {
     struct fake_vfs *disk;   /* NULL for clients */
     struct rpc_server *listener; /* NULL: nothing listens */
     struct node *node;           /* NULL: no replica runs */
+    struct routine_pool *routines;
 };
 
 /* The course's networks. Losses are of requests and of replies; a stream that loses a message

@@ -222,7 +222,7 @@ int __wrap_pthread_join(pthread_t thread, void **result)
 {
     struct sim_thread *joined = (struct sim_thread *)(uintptr_t)thread;
     ASSERT(result == NULL);
-    ASSERT(self == NULL);
+    ASSERT(self == NULL || joined->ended);
     while (!joined->ended) {
         sim_step();
     }
@@ -234,6 +234,13 @@ int __wrap_pthread_join(pthread_t thread, void **result)
     stack_give((void *)(uintptr_t)joined->stack.bottom);
     free(joined);
     return 0;
+}
+
+/* A thread belongs to a host, so each host has its own pool of them. */
+struct routine_pool **__wrap_routine_pool_slot(void);
+struct routine_pool **__wrap_routine_pool_slot(void)
+{
+    return &sim_world()->current->routines;
 }
 
 /* They have no names. */
