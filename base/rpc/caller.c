@@ -205,6 +205,22 @@ void rpc_set_server_check(struct rpc *rpc, struct rpc_guard *guard)
     atomic_store(&rpc__server_check_of_scope(rpc)->guard, guard);
 }
 
+static const struct rpc_caller *server_of(struct rpc_stream *stream)
+{
+    if (stream->caller == NULL) {
+        stream->caller = rpc__caller_create(stream->call, &(grpc_metadata_array){0}, stream->peer);
+    }
+    return &stream->caller->known;
+}
+
+const char *rpc__stream_certificate(struct rpc_stream *stream)
+{
+    if (stream->queue->rpc->tls == NULL) {
+        return "";
+    }
+    return (stream->server != NULL ? rpc_stream_caller(stream) : server_of(stream))->certificate;
+}
+
 bool rpc__stream_check_server(struct rpc_stream *stream)
 {
     struct rpc_channel *channel = stream->channel;
@@ -214,10 +230,7 @@ bool rpc__stream_check_server(struct rpc_stream *stream)
         return !stream->turned_away;
     }
     stream->rules = rules;
-    if (stream->caller == NULL) {
-        stream->caller = rpc__caller_create(stream->call, &(grpc_metadata_array){0}, stream->peer);
-    }
-    stream->turned_away = !guard->accepts_server(guard->context, &stream->caller->known);
+    stream->turned_away = !guard->accepts_server(guard->context, server_of(stream));
     if (stream->turned_away) {
         /* The server may have a new certificate by now. An outdated generation forces a handshake. */
         pthread_mutex_lock(&channel->lock);

@@ -139,6 +139,15 @@ static const char *name_of_target(const char *target)
     return strncmp(target, DNS_SCHEME, size) == 0 ? target + size : NULL;
 }
 
+void rpc__channel_tls_name(const struct rpc_channel *channel, char out[256])
+{
+    const char *address = name_of_target(channel->target);
+    char port[6];
+    if (channel->tls_name != NULL || address == NULL || !rpc__address_split(address, out, port)) {
+        (void)snprintf(out, 256, "%s", channel->tls_name != NULL ? channel->tls_name : "");
+    }
+}
+
 /* gives */
 static char *resolve_target(const char *target)
 {
@@ -285,6 +294,9 @@ grpc_call *rpc__channel_call(struct rpc_channel *channel, const char *method, gp
 void rpc__channel_credentials(const struct rpc_channel *channel,
                               const struct rpc__connection *connection, grpc_op *op)
 {
+    if (channel->is_for_trunk) {
+        return;
+    }
     if (channel->owner->is_foreign || (channel->rpc->tls != NULL && !connection->plan.plaintext)) {
         op->data.send_initial_metadata.count = channel->owner->credential_count;
         grpc_metadata *renewed = rpc__tls_renewed_token(channel->owner);

@@ -8,6 +8,8 @@
  * channels, then the queues, the threads, the core. Nothing may be started on a queue that was shut
  * down, and nothing can be: whoever starts something holds a server or a channel. */
 #include "base/threads/thread.h"
+#include "base/rpc/bundle/bundle.h"
+#include "base/rpc/bundle/lane.h"
 #include "base/rpc/lifetime/grpc_lifetime.h"
 #include "base/rpc/lifetime/handshakes.h"
 #include "base/rpc/rpc_internal.h"
@@ -61,14 +63,37 @@ static _Thread_local struct deferred {
     struct scope *scope;
 } deferred[DEFERRED_MAX];
 static _Thread_local uint32_t deferred_count;
+static _Thread_local bool defers_outside_turn;
 
 bool rpc_defer(rpc_turn_fn run, void *context)
 {
-    if (turn_of == NULL || deferred_count == DEFERRED_MAX) {
+    if ((turn_of == NULL && !defers_outside_turn) || deferred_count == DEFERRED_MAX) {
         return false;
     }
     deferred[deferred_count++] = (struct deferred){run, context, scope_current()};
     return true;
+}
+
+static void run_deferred(void)
+{
+    for (uint32_t i = 0; i < deferred_count; i++) {
+        struct scope *outer = scope_enter(deferred[i].scope);
+        deferred[i].run(deferred[i].context);
+        (void)scope_enter(outer);
+    }
+    deferred_count = 0;
+}
+
+bool rpc__defer_begin(void)
+{
+    defers_outside_turn = turn_of == NULL;
+    return defers_outside_turn;
+}
+
+void rpc__defer_end(void)
+{
+    run_deferred();
+    defers_outside_turn = false;
 }
 
 static void tag_run(const grpc_event *event)
@@ -109,12 +134,7 @@ static bool take_the_rest(struct rpc__queue *queue)
 
 static void end_turn(struct rpc__queue *queue)
 {
-    for (uint32_t i = 0; i < deferred_count; i++) {
-        struct scope *outer = scope_enter(deferred[i].scope);
-        deferred[i].run(deferred[i].context);
-        (void)scope_enter(outer);
-    }
-    deferred_count = 0;
+    run_deferred();
     turn_of = NULL;
     pthread_mutex_lock(&queue->turn_lock);
     if (queue->turn_end != NULL) {
@@ -183,12 +203,14 @@ static void *queue_main(void *argument)
         bool turns = atomic_load_explicit(&queue->turns, memory_order_relaxed);
         turn_of = turns ? queue->rpc : NULL;
         queue->reads_wait = queue->reads_wait && turns;
+        rpc_bundle_begin();
         tag_run(&event);
         if (turns) {
             open = take_the_rest(queue);
             end_turn(queue);
-            read_on(queue);
         }
+        rpc_bundle_end();
+        read_on(queue);
         (void)start_answers(queue, false);
     }
     rpc__read_ahead_report(RPC__QUEUE_IDLE);
@@ -242,6 +264,8 @@ int rpc_create(const struct rpc_options *options, struct rpc **out)
     pthread_cond_init(&rpc->idle, NULL);
     rpc->timers = rpc__timers_create();
     rpc->closer = rpc__closer_create(rpc);
+    rpc->dialer = rpc__dialer_create(rpc);
+    rpc->trunk_idle_ns = 3 * NS_PER_S;
     rpc->queue_count = options->queue_count;
     for (uint32_t i = 0; i < rpc->queue_count; i++) {
         struct rpc__queue *queue = &rpc->queues[i];
@@ -264,6 +288,9 @@ void rpc_destroy(struct rpc *rpc)
     bool has_tls = rpc->tls != NULL;
     if (has_tls) {
         rpc__handshake_teardown_begin();
+    }
+    if (rpc->dialer != NULL) {
+        rpc__dialer_stop(rpc->dialer);
     }
     pthread_mutex_lock(&rpc->lock);
     ASSERT_CMP(rpc->servers, ==, 0);
@@ -293,6 +320,8 @@ void rpc_destroy(struct rpc *rpc)
         free(check);
     }
     if (rpc->base == NULL) {
+        rpc__dialer_destroy(rpc->dialer);
+        rpc__listener_destroy(rpc->listener);
         rpc__timers_destroy(rpc->timers);
         rpc__tls_destroy(rpc->tls);
         rpc__grpc_release();

@@ -7,7 +7,7 @@
  *
  * Threads. A call or stream belongs to one queue, and a queue to one thread: so all its tags, hence
  * all its callbacks, run one after the other. Fields marked (queue thread) need no lock for that
- * reason.
+ * reason. A stream with a lane (bundle/lane.h) also delivers on other threads, one at a time.
  *
  * Scopes (base/scope.h). A server, call, stream or timer belongs to the scope that created it, and
  * its callbacks run there. Once that scope has failed, a call is cancelled instead of sending.
@@ -117,6 +117,11 @@ void rpc__batch(grpc_call *call, const grpc_op *ops, size_t count, struct rpc__t
  * would after a crash: an unknown outcome. */
 bool rpc__cancel_if_failed(grpc_call *call, const struct scope *scope);
 
+/* Lets rpc_defer work outside a turn, until rpc__defer_end runs what was deferred. False: this
+ * thread is in a turn, and must not call that. */
+bool rpc__defer_begin(void);
+void rpc__defer_end(void);
+
 /* Unary answers given by other threads while the queue's own is awake (server_call.c). */
 void rpc__answers_start(struct rpc_call *answers);
 
@@ -144,7 +149,10 @@ struct rpc {
     size_t credential_count;
     bool is_foreign; /* the credentials are for another system, and also sent in plaintext */
     struct rpc__timers *timers;
-    struct rpc__closer *closer; /* NULL in a delegate */
+    struct rpc__closer *closer;               /* NULL in a delegate */
+    struct rpc__dialer *dialer;               /* of trunks (bundle/); NULL in a delegate */
+    _Atomic(struct rpc__listener *) listener; /* for trunks, or NULL */
+    _Atomic uint64_t trunk_idle_ns;           /* after which a client closes an unused trunk */
 
     pthread_mutex_t lock;
     pthread_cond_t idle;
@@ -203,6 +211,8 @@ struct bytes rpc__metadata_find(const grpc_metadata_array *metadata, const char 
 /* The fixed cost of a call or stream. `caller` may be NULL. */
 uint64_t rpc__call_bytes(const grpc_metadata_array *metadata, const struct rpc__caller *caller);
 struct rpc__server_check *rpc__server_check_of_scope(struct rpc *rpc); /* of the current one */
+/* The peer's, or "" without TLS. The first call must be on the queue thread, once it is connected. */
+const char *rpc__stream_certificate(struct rpc_stream *stream);
 /* Client side, queue thread. False: the stream was cancelled (rpc_set_server_check). */
 bool rpc__stream_check_server(struct rpc_stream *stream);
 /* 0: nobody needs to be asked. */
@@ -292,6 +302,7 @@ struct rpc_channel {
     struct rpc__route *route;    /* NULL without TLS */
     struct rpc__link route_link; /* under the lock of the routes */
     enum rpc_protocol protocol;  /* of a probe; RPC_PROTOCOL_UNKNOWN: the route decides */
+    bool is_for_trunk;           /* it sends no credentials */
     _Atomic uint32_t refs;
 
     pthread_mutex_t lock;
@@ -314,6 +325,8 @@ void rpc__connection_unref(struct rpc__connection *connection);
 
 int rpc__channel_create(struct rpc *rpc, const char *address, enum rpc_protocol protocol,
                         struct rpc_channel **out); /* gives */
+/* The name that the server's certificate must have, or "" if that is its IP address. */
+void rpc__channel_tls_name(const struct rpc_channel *channel, char out[256]);
 /* See rpc__routes_end_streams. */
 void rpc__channel_end_streams(struct rpc_channel *channel, bool plaintext_only, const char *reason);
 /* Ends a stream that rpc__routes_end_streams missed while it was being opened. The stream is
@@ -354,6 +367,7 @@ bool rpc__intake_leave(struct rpc__receiver *receiver, uint64_t delivered_bytes)
 struct rpc__method {
     char *name;
     bool is_stream;
+    bool allows_bundles;
     const struct rpc_service *service; /* or NULL */
     rpc_unary_fn handler;
     struct rpc_stream_events events;
@@ -526,6 +540,8 @@ struct rpc_stream {
     struct rpc__server_check *check;    /* client side */
     struct rpc_server *server;          /* server side */
     struct scope *scope;
+    bool is_trunk;             /* `writable` follows each send, and no server check applies */
+    atomic_bool wants_bundles; /* client side, until the dialer has considered it */
     struct rpc__method *method;
     struct rpc__queue *queue;
     struct rpc_stream_events events;
@@ -543,7 +559,7 @@ struct rpc_stream {
     _Atomic bool over;       /* server side: nothing will be taken any more */
 
     /* What the core writes to or reads from. */
-    struct rpc__tag begin; /* server: the new call */
+    struct rpc__tag begin; /* server: the new call; client: the server's initial metadata */
     struct rpc__tag send;
     struct rpc__tag receive;
     struct rpc__tag end;
@@ -574,6 +590,7 @@ struct rpc_stream {
     grpc_call *call; /* NULL before it starts and after the end */
     bool started;    /* batches may start */
     bool ended;      /* its `end` has come */
+    bool awaits_headers; /* client side: `begin` is out */
     bool send_active;
     bool send_broken; /* nothing can be sent any more */
     bool finishing;   /* no new sends; what is queued leaves, then the half-close */
@@ -584,6 +601,11 @@ struct rpc_stream {
     bool cancelled_here;
     enum rpc__read read;
     bool resting; /* reads on behind the next send */
+    bool is_paused;
+    struct rpc__lane *lane; /* or NULL; set once, by the queue thread */
+    /* Messages on the stream itself, not in bundles. */
+    uint64_t direct_sent_count;
+    uint64_t direct_received_count;
     struct rpc__message *sending;
     struct rpc__message *queue_head;
     struct rpc__message *queue_tail;
@@ -603,6 +625,12 @@ void rpc__stream_receive_locked(struct rpc_stream *stream);
 /* Behind the turn: reads on, unless it rests. */
 void rpc__stream_read_on(struct rpc_stream *stream);
 void rpc__stream_send_next_locked(struct rpc_stream *stream);
+void rpc__stream_cancel_locked(struct rpc_stream *stream);
+/* takes `message`, and calls `message` if the guard still allows it. False: the stream pauses. */
+bool rpc__stream_deliver(struct rpc_stream *stream, struct blob *message);
+void rpc__stream_report_finish(struct rpc_stream *stream); /* the client's */
+/* Queue thread. Closes once the end has come and nothing else is out. */
+void rpc__stream_close_if_over(struct rpc_stream *stream);
 void rpc__stream_end_run(struct rpc__tag *tag, bool ok);
 /* The server goes: what is queued leaves, then the stream ends with `error`. */
 void rpc__stream_end_by_server(struct rpc_stream *stream, int error, const char *text);

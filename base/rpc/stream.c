@@ -12,9 +12,12 @@
  * End. `end` is the core's last word (the status on the client, the close on the server); it can
  * come before the send or receive that are out come back. `closed` is called when all three are
  * back, so nothing follows it. All of this happens on the stream's queue thread; other threads only
- * put into the queue, resume, finish and cancel, under the lock, while `call` is not NULL. */
+ * put into the queue, resume, finish and cancel, under the lock, while `call` is not NULL.
+ *
+ * A stream that is attached to a trunk leaves the order of its messages to bundle/lane.h. */
 #include "base/metrics.h"
 #include "base/min_max.h"
+#include "base/rpc/bundle/lane.h"
 #include "base/rpc/rpc_internal.h"
 
 METRIC(rpc_stream_sent_count, COUNTER, "stream messages sent")
@@ -58,6 +61,7 @@ void rpc_stream_unref(struct rpc_stream *stream)
     ASSERT(stream->queue_head == NULL);
     pthread_mutex_destroy(&stream->lock);
     rpc__caller_destroy(stream->caller);
+    rpc__lane_destroy(stream->lane);
     free(stream->peer);
     free(stream);
 }
@@ -147,9 +151,14 @@ void rpc__stream_free_unstarted(struct rpc_stream *stream)
     rpc_stream_unref(stream);
 }
 
-static int closed_error(struct rpc_stream *stream, char text[RPC_ERROR_TEXT_BYTES_MAX])
+static int closed_error(struct rpc_stream *stream, bool has_lost_messages,
+                        char text[RPC_ERROR_TEXT_BYTES_MAX])
 {
     text[0] = '\0';
+    if (stream->channel != NULL && has_lost_messages && stream->status == GRPC_STATUS_OK) {
+        /* The server's own error could claim that a request without a reply was not executed. */
+        return stream->cancelled_here ? ERR_CANCELED : ERR_UNAVAILABLE;
+    }
     if (stream->channel != NULL) {
         rpc__text_of_slice(rpc__status_details(&stream->trailing, stream->details), text);
         return rpc__error_of_status(stream->status, &stream->trailing, stream->details,
@@ -176,11 +185,12 @@ static void unlink_from_owner(struct rpc_stream *stream)
     }
 }
 
-/* Queue thread. Closes once the end has come and nothing else is out. */
-static void close_if_over(struct rpc_stream *stream)
+void rpc__stream_close_if_over(struct rpc_stream *stream)
 {
     pthread_mutex_lock(&stream->lock);
-    bool over = stream->ended && !stream->send_active && stream->read != RPC__READ_ACTIVE;
+    bool over = stream->ended && !stream->send_active && stream->read != RPC__READ_ACTIVE &&
+                !stream->awaits_headers &&
+                (stream->lane == NULL || !rpc__lane_delays_close_locked(stream));
     grpc_call *call = stream->call;
     struct rpc__message *unsent = NULL;
     if (over) {
@@ -194,6 +204,7 @@ static void close_if_over(struct rpc_stream *stream)
     if (!over) {
         return;
     }
+    bool has_lost_messages = stream->lane != NULL && rpc__lane_close(stream);
     unlink_from_owner(stream);
     messages_free(unsent);
     if (stream->server != NULL) {
@@ -206,7 +217,7 @@ static void close_if_over(struct rpc_stream *stream)
     }
     if (!stream->refused) {
         char text[RPC_ERROR_TEXT_BYTES_MAX];
-        int error = closed_error(stream, text);
+        int error = closed_error(stream, has_lost_messages, text);
         stream->events.closed(stream->context, stream, error, text);
     }
     core_parts_free(stream);
@@ -230,8 +241,11 @@ void rpc__stream_end_run(struct rpc__tag *tag, bool ok)
     struct rpc_stream *stream = RPC_CONTAINER_OF(tag, struct rpc_stream, end);
     pthread_mutex_lock(&stream->lock);
     stream->ended = true;
+    if (stream->lane != NULL) {
+        rpc__lane_update_locked(stream); /* the last messages may be on a trunk that rests */
+    }
     pthread_mutex_unlock(&stream->lock);
-    close_if_over(stream);
+    rpc__stream_close_if_over(stream);
 }
 
 /* --- sending --- */
@@ -241,6 +255,7 @@ static void send_run(struct rpc__tag *tag, bool ok);
 static void finish_locked(struct rpc_stream *stream)
 {
     grpc_op op = {0};
+    rpc__lane_finish_locked(stream);
     stream->finish_started = true;
     stream->send_active = true;
     if (stream->channel != NULL) {
@@ -284,6 +299,18 @@ void rpc__stream_send_next_locked(struct rpc_stream *stream)
     rpc__batch(stream->call, &op, 1, &stream->send, send_run);
 }
 
+static void report_writable(struct rpc_stream *stream)
+{
+    if (stream->lane == NULL) {
+        stream->events.writable(stream->context, stream);
+        return;
+    }
+    pthread_mutex_lock(&stream->lock);
+    stream->lane->is_writable_due = true;
+    rpc__lane_deliver_locked(stream);
+    pthread_mutex_unlock(&stream->lock);
+}
+
 static void send_run(struct rpc__tag *tag, bool ok)
 {
     struct rpc_stream *stream = RPC_CONTAINER_OF(tag, struct rpc_stream, send);
@@ -301,8 +328,8 @@ static void send_run(struct rpc__tag *tag, bool ok)
         stream->send_broken = true; /* the end follows */
         unsent = queue_take_locked(stream);
     }
-    bool writable = stream->writable_owed && !stream->send_broken && !stream->finishing &&
-                    !stream->ended &&
+    bool writable = (stream->writable_owed || stream->is_trunk) && !stream->send_broken &&
+                    !stream->finishing && !stream->ended &&
                     atomic_load_explicit(&stream->queued_bytes, memory_order_relaxed) <=
                         stream->send_bytes_max / 2;
     if (writable) {
@@ -319,9 +346,12 @@ static void send_run(struct rpc__tag *tag, bool ok)
     messages_free(sent);
     messages_free(unsent);
     if (writable && stream->events.writable != NULL) {
-        stream->events.writable(stream->context, stream);
+        report_writable(stream);
     }
-    close_if_over(stream);
+    if (stream->wants_bundles) {
+        rpc__dialer_consider(stream);
+    }
+    rpc__stream_close_if_over(stream);
 }
 
 /* What was sent has taken along the news of our window, so that to ask for the next message costs
@@ -331,6 +361,7 @@ static void end_rest_locked(struct rpc_stream *stream)
     bool rested = stream->resting;
     stream->resting = false;
     if (rested && stream->read == RPC__READ_IDLE) {
+        stream->is_paused = false;
         rpc__stream_receive_locked(stream);
     }
 }
@@ -362,6 +393,8 @@ int rpc_stream_send(struct rpc_stream *stream, struct buf *bytes)
         error = ERR_BUSY; /* one larger than the bound still fits an empty queue */
         stream->writable_owed = true;
         metric_add(&rpc_stream_busy_count, 1);
+    } else if (stream->lane != NULL && rpc__lane_send_locked(stream, bytes)) {
+        metric_add(&rpc_stream_sent_count, 1);
     } else {
         struct rpc__message *message = mem_calloc(1, sizeof(*message));
         message->buffer = rpc__buffer_of_buf(bytes);
@@ -379,7 +412,8 @@ int rpc_stream_send(struct rpc_stream *stream, struct buf *bytes)
             stream->queue_head = message;
         }
         stream->queue_tail = message;
-        metric_add(&rpc_stream_sent_count, 1);
+        stream->direct_sent_count++;
+        metric_add(&rpc_stream_sent_count, stream->is_trunk ? 0 : 1);
         rpc__stream_send_next_locked(stream);
         end_rest_locked(stream);
     }
@@ -444,13 +478,22 @@ void rpc_stream_fail_status(struct rpc_stream *stream, const struct rpc_status *
     pthread_mutex_unlock(&stream->lock);
 }
 
-void rpc_stream_cancel(struct rpc_stream *stream)
+void rpc__stream_cancel_locked(struct rpc_stream *stream)
 {
-    pthread_mutex_lock(&stream->lock);
     if (stream->call != NULL && !stream->ended) {
         stream->cancelled_here = true;
         grpc_call_cancel(stream->call, NULL);
+    } else if (stream->call != NULL && stream->channel != NULL &&
+               rpc__lane_is_ordered_locked(stream)) {
+        stream->cancelled_here = true; /* its last messages are no longer wanted */
+        rpc__lane_wake_locked(stream);
     }
+}
+
+void rpc_stream_cancel(struct rpc_stream *stream)
+{
+    pthread_mutex_lock(&stream->lock);
+    rpc__stream_cancel_locked(stream);
     pthread_mutex_unlock(&stream->lock);
 }
 
@@ -469,6 +512,15 @@ uint64_t rpc_stream_queued_bytes(const struct rpc_stream *stream)
 
 /* --- receiving --- */
 
+void rpc__stream_report_finish(struct rpc_stream *stream)
+{
+    if (stream->events.finished != NULL) {
+        stream->events.finished(stream->context, stream);
+    } else {
+        rpc_stream_finish(stream);
+    }
+}
+
 static void receive_end(struct rpc_stream *stream, bool in_order)
 {
     if (stream->server != NULL) {
@@ -477,13 +529,17 @@ static void receive_end(struct rpc_stream *stream, bool in_order)
     pthread_mutex_lock(&stream->lock);
     stream->read = RPC__READ_DONE;
     bool tell = in_order && !stream->ended && stream->server != NULL && !stream->cancelled_here;
-    pthread_mutex_unlock(&stream->lock);
-    if (tell && stream->events.finished != NULL) {
-        stream->events.finished(stream->context, stream);
-    } else if (tell) {
-        rpc_stream_finish(stream);
+    if (tell && rpc__lane_is_ordered_locked(stream)) {
+        tell = false;
+        stream->resting = false;
+        stream->lane->is_finish_due = true;
+        rpc__lane_deliver_locked(stream);
     }
-    close_if_over(stream);
+    pthread_mutex_unlock(&stream->lock);
+    if (tell) {
+        rpc__stream_report_finish(stream);
+    }
+    rpc__stream_close_if_over(stream);
 }
 
 /* The rules are others than those by which it was let in. */
@@ -501,10 +557,19 @@ static bool judge_again(struct rpc_stream *stream)
 static inline bool may_go_on(struct rpc_stream *stream)
 {
     if (stream->server == NULL) {
-        return rpc__stream_check_server(stream);
+        return stream->is_trunk || rpc__stream_check_server(stream);
     }
     return !stream->turned_away &&
            (rpc__guard_rules(stream->server->guard) == stream->rules || judge_again(stream));
+}
+
+bool rpc__stream_deliver(struct rpc_stream *stream, struct blob *message)
+{
+    metric_add(&rpc_stream_received_count, stream->is_trunk ? 0 : 1);
+    bool more = !may_go_on(stream) ||
+                stream->events.message(stream->context, stream, blob_view(message), message);
+    blob_unref(message);
+    return more;
 }
 
 /* takes `compressed`; gives. NULL: the stream was ended with an error. */
@@ -519,6 +584,31 @@ static struct blob *decompress(struct rpc_stream *stream, struct blob *compresse
         return NULL;
     }
     return blob_take_buf(&plain);
+}
+
+/* takes `owner`. Releases the lock during the callback. */
+static void deliver_direct_locked(struct rpc_stream *stream, struct blob *owner, bool is_plain)
+{
+    stream->read = RPC__READ_CALLBACK;
+    stream->resting = false; /* that was for this message */
+    stream->direct_received_count++;
+    pthread_mutex_unlock(&stream->lock);
+
+    owner = is_plain ? owner : decompress(stream, owner);
+    bool more = owner == NULL || rpc__stream_deliver(stream, owner);
+
+    pthread_mutex_lock(&stream->lock);
+    more = more || stream->read == RPC__READ_CALLBACK_RESUMED;
+    stream->read = RPC__READ_IDLE;
+    stream->is_paused = !more;
+    struct rpc__queue *queue = stream->queue;
+    stream->resting = stream->resting && more; /* a pause is more than a rest */
+    more = more && !stream->resting;
+    if (more && queue->reads_wait) {
+        queue->waiting[queue->waiting_count++] = rpc_stream_ref(stream);
+    } else if (more) {
+        rpc__stream_receive_locked(stream);
+    }
 }
 
 static void receive_run(struct rpc__tag *tag, bool ok)
@@ -541,37 +631,29 @@ static void receive_run(struct rpc__tag *tag, bool ok)
         receive_end(stream, false);
         return;
     }
-    pthread_mutex_lock(&stream->lock);
-    stream->read = RPC__READ_CALLBACK;
-    stream->resting = false; /* that was for this message */
-    pthread_mutex_unlock(&stream->lock);
-    metric_add(&rpc_stream_received_count, 1);
-
     struct blob *owner = rpc__blob_of_buffer(received);
-    owner = is_plain ? owner : decompress(stream, owner);
-    bool more = owner == NULL || !may_go_on(stream) ||
-                stream->events.message(stream->context, stream, blob_view(owner), owner);
-    blob_unref(owner);
-
     pthread_mutex_lock(&stream->lock);
-    more = more || stream->read == RPC__READ_CALLBACK_RESUMED;
-    stream->read = RPC__READ_IDLE;
-    struct rpc__queue *queue = stream->queue;
-    stream->resting = stream->resting && more; /* a pause is more than a rest */
-    more = more && !stream->resting;
-    if (more && queue->reads_wait) {
-        queue->waiting[queue->waiting_count++] = rpc_stream_ref(stream);
-    } else if (more) {
-        rpc__stream_receive_locked(stream);
+    if (rpc__lane_is_ordered_locked(stream)) {
+        stream->read = RPC__READ_IDLE;
+        rpc__lane_add_direct_locked(stream, owner);
+    } else {
+        deliver_direct_locked(stream, owner, is_plain);
+    }
+    if (rpc__lane_is_ordered_locked(stream)) { /* perhaps only since the callback */
+        rpc__lane_deliver_locked(stream);
     }
     pthread_mutex_unlock(&stream->lock);
-    close_if_over(stream);
+    if (stream->wants_bundles) {
+        rpc__dialer_consider(stream);
+    }
+    rpc__stream_close_if_over(stream);
 }
 
 void rpc__stream_receive_locked(struct rpc_stream *stream)
 {
     ASSERT_CMP(stream->read, ==, RPC__READ_IDLE);
-    if (!stream->started || stream->ended) {
+    if (!stream->started || stream->ended ||
+        (rpc__lane_is_ordered_locked(stream) && !rpc__lane_may_read_locked(stream))) {
         return;
     }
     stream->read = RPC__READ_ACTIVE;
@@ -593,7 +675,12 @@ void rpc__stream_read_on(struct rpc_stream *stream)
 void rpc_stream_rest(struct rpc_stream *stream)
 {
     pthread_mutex_lock(&stream->lock);
-    stream->resting = stream->read != RPC__READ_ACTIVE && stream->read != RPC__READ_DONE;
+    if (rpc__lane_is_ordered_locked(stream)) {
+        stream->resting = stream->read != RPC__READ_DONE && !stream->is_paused;
+        rpc__lane_update_locked(stream);
+    } else {
+        stream->resting = stream->read != RPC__READ_ACTIVE && stream->read != RPC__READ_DONE;
+    }
     pthread_mutex_unlock(&stream->lock);
 }
 
@@ -601,6 +688,14 @@ void rpc_stream_resume(struct rpc_stream *stream)
 {
     pthread_mutex_lock(&stream->lock);
     stream->resting = false;
+    if (rpc__lane_is_ordered_locked(stream)) {
+        stream->lane->was_resumed = true;
+        rpc__lane_update_locked(stream);
+        if (stream->is_paused) {
+            rpc__lane_wake_locked(stream);
+        }
+    }
+    stream->is_paused = false;
     if (stream->read == RPC__READ_IDLE) {
         rpc__stream_receive_locked(stream);
     } else if (stream->read == RPC__READ_CALLBACK) {

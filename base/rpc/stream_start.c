@@ -1,5 +1,6 @@
 /* How a stream begins: opened by a client, accepted by a server. Between the call's arrival and
  * `opened`'s return nothing is started, so what the handler sends meanwhile waits in the queue. */
+#include "base/rpc/bundle/lane.h"
 #include "base/rpc/rpc_internal.h"
 
 #include <stdio.h>
@@ -23,6 +24,19 @@ static void add_vouchers(struct rpc_stream *stream, struct bytes vouchers, grpc_
     op->data.send_initial_metadata.metadata = stream->vouched;
 }
 
+static void headers_run(struct rpc__tag *tag, bool ok)
+{
+    (void)ok; /* on failure, the metadata is empty and the end follows */
+    struct rpc_stream *stream = RPC_CONTAINER_OF(tag, struct rpc_stream, begin);
+    pthread_mutex_lock(&stream->lock);
+    stream->awaits_headers = false;
+    pthread_mutex_unlock(&stream->lock);
+    if (stream->wants_bundles) {
+        rpc__dialer_consider(stream);
+    }
+    rpc__stream_close_if_over(stream);
+}
+
 int rpc_stream_open(struct rpc_channel *channel, const char *method,
                     const struct rpc_stream_events *events, void *context, uint64_t send_bytes_max,
                     struct rpc_stream **out)
@@ -40,6 +54,7 @@ int rpc_stream_open_vouched(struct rpc_channel *channel, const char *method, str
     struct rpc_stream *stream = rpc__stream_new(channel->queue, scope_current());
     stream->check = rpc__server_check_of_scope(channel->rpc);
     stream->channel = channel;
+    stream->is_trunk = channel->is_for_trunk;
     rpc__channel_ref(channel);
     stream->events = *events;
     stream->context = context;
@@ -68,7 +83,9 @@ int rpc_stream_open_vouched(struct rpc_channel *channel, const char *method, str
     stream->call = call;
     stream->started = true;
     (void)rpc__cancel_if_failed(call, stream->scope);
-    rpc__batch(call, ops, 3, &stream->end, rpc__stream_end_run);
+    stream->awaits_headers = true;
+    rpc__batch(call, ops, 2, &stream->begin, headers_run);
+    rpc__batch(call, ops + 2, 1, &stream->end, rpc__stream_end_run);
     rpc__stream_receive_locked(stream);
     rpc__channel_check_stream_locked(stream);
     pthread_mutex_unlock(&stream->lock);
@@ -103,6 +120,8 @@ static void accept_start(struct rpc_stream *stream)
 {
     grpc_op ops[2] = {0};
     ops[0].op = GRPC_OP_SEND_INITIAL_METADATA;
+    ops[0].data.send_initial_metadata.metadata = rpc__listener_announce(stream);
+    ops[0].data.send_initial_metadata.count = stream->lane != NULL ? 1 : 0;
     ops[1].op = GRPC_OP_RECV_CLOSE_ON_SERVER;
     ops[1].data.recv_close_on_server.cancelled = &stream->cancelled;
     pthread_mutex_lock(&stream->lock);
