@@ -98,7 +98,8 @@ static uint64_t run(void *context)
         clock_now_ns(clock_system()) >= warmer->resume_ns) {
         advance(warmer, &warmer->pass);
     }
-    uint64_t next_ns = warmer->requested || warmer->in_pass ? warmer->resume_ns : ROUTINE_WHEN_WOKEN;
+    uint64_t next_ns =
+        warmer->requested || warmer->in_pass ? warmer->resume_ns : ROUTINE_WHEN_WOKEN;
     pthread_mutex_unlock(&warmer->mutex);
     return next_ns;
 }

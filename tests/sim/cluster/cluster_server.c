@@ -386,9 +386,11 @@ static void kv_end(struct server *server)
     comparer_destroy(process->comparer);
     kv_service_destroy(process->service);
     move_service_destroy(process->moves);
+    /* The last routine waits for its threads, and events of the node may happen meanwhile. */
+    scrubber_destroy(process->scrubber);
+    process->scrubber = NULL;
     node_destroy(process->node);
     kv_machine_destroy(process->machine);
-    scrubber_destroy(process->scrubber);
     write_buffer_abandon(&process->store);
     rpc_server_destroy(process->rpc_server);
     rpc_destroy(process->rpc);
