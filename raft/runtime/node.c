@@ -1,4 +1,4 @@
-/* A replica with real threads and real streams: what other rooms call. The threads are in
+/* A replica with real threads and real streams: what other rooms call. Its round is in
  * node_threads.c, the machine in replica*.c. */
 #include "raft/runtime/node_internal.h"
 
@@ -7,6 +7,8 @@
 #include "base/log/log_stderr.h"
 #include "base/node/self_report.h"
 #include "base/rng.h"
+#include "base/rpc/bundle/bundle.h"
+#include "base/scope.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 
@@ -41,8 +43,10 @@ static void env_fatal(void *context, const char *what)
     log_event(LOG_ERROR, "node.fatal", "group=%" PRIu64 " replica=%" PRIu64 " what=\"%s\"",
               node->options.group_id, node->options.replica_id, what);
     fprintf(stderr, "error: %s\n", what);
-    log_stderr_flush();
-    _exit(NODE_EXIT_FATAL); /* at once: nothing more may be acknowledged or written by anybody */
+    if (!scope_fail()) {
+        log_stderr_flush();
+        _exit(NODE_EXIT_FATAL); /* at once: nothing more may be acknowledged or written by anybody */
+    }
 }
 
 /* ---- the mailbox ----------------------------------------------------------------------------- */
@@ -73,7 +77,7 @@ static void transport_received(void *context, struct transport_origin origin, st
         node__event_refuse(node, event);
         return;
     }
-    node__pushed(node);
+    scheduler_notify(node->member);
 }
 
 static void transport_opening(void *context, uint64_t peer, struct buf *vouchers)
@@ -92,7 +96,7 @@ static void transport_wake(void *context)
         node__event_refuse(node, event);
         return;
     }
-    node__pushed(node);
+    scheduler_notify(node->member);
 }
 
 int node_propose(struct node *node, struct bytes payload, struct blob *owner, node_done_fn done,
@@ -112,7 +116,7 @@ int node_propose(struct node *node, struct bytes payload, struct blob *owner, no
         free(event);
         return error;
     }
-    node__pushed(node);
+    scheduler_notify(node->member);
     return 0;
 }
 
@@ -129,7 +133,7 @@ static int push_read(struct node *node, enum node_read_kind kind, uint32_t stale
         free(event);
         return error;
     }
-    node__pushed(node);
+    scheduler_notify(node->member);
     return 0;
 }
 
@@ -159,7 +163,7 @@ static int push_admin(struct node *node, struct node_event *event)
         free(event);
         return error;
     }
-    node__pushed(node);
+    scheduler_notify(node->member);
     return 0;
 }
 
@@ -257,6 +261,9 @@ int node_add_methods(struct node *node, struct rpc_server *server)
         .opened = peer_opened, .message = peer_message, .closed = peer_closed};
     node->server = server;
     int error = rpc_server_add_stream(server, METHOD_PEER_MESSAGES, &events, node);
+    if (error == 0) {
+        rpc_server_allow_bundles(server, METHOD_PEER_MESSAGES);
+    }
     return error == 0 ? node__admin_add_methods(node, server) : error;
 }
 
@@ -298,12 +305,6 @@ static void create_parts(struct node *node, const struct node_options *options)
     struct queue_limits mailbox = {node->options.mailbox_items_max,
                                    node->options.mailbox_bytes_max};
     node->mailbox = queue_create(mailbox);
-    for (size_t i = 0; i < REPLICA_WORKER_COUNT; i++) {
-        /* pushed always: their number is bounded by the replica */
-        struct queue_limits jobs = {1, 1};
-        node->workers[i] = (struct worker){
-            .node = node, .kind = (enum replica_worker)i, .jobs = queue_create(jobs)};
-    }
     tickets_init(&node->tickets, node->options.clock, rng_seed_from_system());
     struct transport_options transport = {
         .rpc = node->rpc,
@@ -350,7 +351,21 @@ int node_create(const struct node_options *options, const struct state_machine *
     node->options.members = NULL; /* borrowed for this call */
     list_peers(options, node->peers, sizeof(node->peers));
     node->rpc = rpc;
-    node__locks_init(node);
+    const struct scheduler_member_options member = {
+        .rpc = rpc,
+        .clock = options->clock,
+        .tick_ns = options->tick_ns,
+        .heartbeat_ns = options->heartbeat_ticks * options->tick_ns,
+        .run_round = node__run_round,
+        .context = node,
+    };
+    error = scheduler_join(&member, &node->member);
+    if (error != 0) {
+        snprintf(why, why_size, "cannot start a thread; check the limit on processes");
+        free(node);
+        return ERR_UNAVAILABLE;
+    }
+    pthread_mutex_init(&node->lock, NULL);
     create_parts(node, options);
     struct replica_env env = {
         .context = node,
@@ -385,7 +400,13 @@ int node_start(struct node *node)
     ASSERT(!node->started);
     replica_set_listen_port(node->replica,
                             node->server != NULL ? rpc_server_port(node->server) : 0);
-    return node__threads_start(node);
+    /* The ticks of all replicas in a process coincide, so one wake-up serves them. */
+    uint64_t tick_ns = node->options.tick_ns;
+    uint64_t now_ns = clock_now_ns(node->options.clock);
+    node->next_tick_ns = now_ns - now_ns % tick_ns + 2 * tick_ns;
+    node->started = true;
+    scheduler_start(node->member);
+    return 0;
 }
 
 void node_stop(struct node *node)
@@ -394,13 +415,13 @@ void node_stop(struct node *node)
         return;
     }
     if (node->started) {
-        rpc_set_turn_end(node->rpc, NULL, NULL);
         struct node_event *event = event_create(EVENT_STOP);
         int error = queue_push_always(node->mailbox, event, 0);
         ASSERT_CMP(error, ==, 0);
-        node__pushed(node);
+        scheduler_notify(node->member);
     }
-    node__threads_join(node);
+    scheduler_await_end(node->member);
+    node->joined = true;
     queue_close(node->mailbox);
     void *item;
     while (queue_pop(node->mailbox, &item, 1, 0) == 1) {
@@ -428,11 +449,9 @@ void node_destroy(struct node *node)
     for (uint32_t i = 0; i < node->withheld_count; i++) {
         blob_unref(node->withheld[i].bytes);
     }
-    for (size_t i = 0; i < REPLICA_WORKER_COUNT; i++) {
-        queue_destroy(node->workers[i].jobs);
-    }
     queue_destroy(node->mailbox);
-    node__locks_deinit(node);
+    scheduler_leave(node->member);
+    pthread_mutex_destroy(&node->lock);
     free(node->dir);
     free(node);
 }

@@ -42,10 +42,10 @@ struct node_frame_hooks {
 };
 void node_set_frame_hooks(struct node *node,
                           struct node_frame_hooks hooks); /* before the server starts */
-/* Starts the threads. After rpc_server_start, so that peers can answer. */
+/* Starts its rounds. After rpc_server_start, so that peers can answer. */
 int node_start(struct node *node) MUST_USE;
 /* Waits: hands leadership over if it has it (bounded by an election timeout), fails what waits with
- * ERR_SHUTDOWN or ERR_LEADER_LOST, joins the threads. */
+ * ERR_SHUTDOWN or ERR_LEADER_LOST, waits for its jobs. */
 void node_stop(struct node *node);
 void node_destroy(struct node *node);
 

@@ -1,5 +1,5 @@
 /* Passes frames from peers to the replica, if they come from the process that counts as their sender
- * (claims.h), and once their stream is proven (continuity.h). All functions need the turn. */
+ * (claims.h), and once their stream is proven (continuity.h). All functions run in a round. */
 #include "raft/runtime/node_internal.h"
 
 #include "base/log.h"

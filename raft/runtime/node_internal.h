@@ -1,10 +1,9 @@
 /* The insides of a node, shared by node*.c and admin.c only.
  *
  * Threads and what each owns:
- *   whoever has the turn  `replica`'s machine and what stands under `turn`: one round of the loop
- *                  at a time, run by the loop's own thread, a worker or a queue's thread of rpc
- *   three workers  the jobs they are given, nothing else
- *   any            mailbox (a queue with its own lock), atomics, `published` under `lock` */
+ *   the one in a round  `replica`'s machine, and the fields that are marked "in a round"
+ *   those with a job    that job, nothing else
+ *   any                 mailbox (a queue with its own lock), atomics, `published` under `lock` */
 #ifndef RAFT_NODE_NODE_INTERNAL_H
 #define RAFT_NODE_NODE_INTERNAL_H
 
@@ -13,6 +12,7 @@
 #include "raft/runtime/continuity.h"
 #include "raft/runtime/node.h"
 #include "raft/replica/replica.h"
+#include "raft/runtime/scheduler/scheduler.h"
 #include "raft/runtime/transport.h"
 
 #include <pthread.h>
@@ -20,14 +20,9 @@
 
 enum {
     NODE_EVENTS_PER_ROUND = 1024,             /* taken from the mailbox at once */
-    NODE_PERSIST_JOBS_PER_SYNC = 64,          /* writes that share one sync */
     NODE_FRAMES_BYTES_MAX = 64 * 1024 * 1024, /* received, not yet looked at; more are dropped */
     NODE_TICKS_TOGETHER = 3,                  /* at most, while something is under way */
     NODE_ADMIN_EVENTS_MAX = 64,               /* transfers and changes waiting in the mailbox */
-    /* Slower than this, and those to come are the worker's for so many times what it took. The one
-     * that finds the disk slow keeps its thread, and who waits for that, as long as it takes. */
-    NODE_PASSING_SLOW_NS = 3 * 1000 * 1000,
-    NODE_PASSING_PAUSE = 16,
     NODE_WITHHELD_MAX = 512, /* frames that wait for their stream to count */
     NODE_WITHHELD_BYTES_MAX = TRANSPORT_QUEUE_BYTES_MAX, /* in total: a peer's whole backlog */
     NODE_EXIT_FATAL = 6,                                 /* = SERVER_EXIT_DISK of server_main.h */
@@ -35,7 +30,6 @@ enum {
 
 enum node_event_kind {
     EVENT_FRAME = 1,
-    EVENT_JOB,
     EVENT_WAKE, /* some peer is unreachable */
     EVENT_STOP,
     EVENT_PROPOSE,
@@ -47,14 +41,13 @@ enum node_event_kind {
 enum node_read_kind { READ_ON_LEADER, READ_SMALL, READ_IN_ANY_ROLE };
 
 struct node_event {
-    struct node_event *next; /* of held frames, and of jobs: submitted, or behind one in passing */
+    struct node_event *next; /* of held frames */
     enum node_event_kind kind;
     union {
         struct {
             struct blob *bytes;
             struct transport_origin origin; /* with a reference to its stream */
         } frame;
-        struct replica_job *job;
         struct {
             struct bytes payload;
             struct blob *owner;
@@ -76,27 +69,6 @@ struct node_event {
             void *context;
         } admin;
     } as;
-};
-
-struct worker {
-    struct node *node;
-    enum replica_worker kind;
-    struct queue *jobs; /* of struct node_event with EVENT_JOB */
-    pthread_t thread;
-    bool running;
-    uint32_t out; /* under turn: jobs submitted and not yet taken back */
-};
-
-/* A worker's jobs are run in the order of their submission. A small one may be run by the thread
- * that has just given up the turn; what is submitted behind it waits until it is back. */
-struct in_passing {
-    /* under turn */
-    struct node_event *next; /* for the holder of the turn to run when he has given it up */
-    bool running;
-    struct node_event *behind; /* in order */
-    struct node_event **behind_end;
-
-    _Atomic uint64_t not_before_ns; /* one took long: the next ones are the worker's */
 };
 
 struct withheld_frame {
@@ -126,24 +98,18 @@ struct node {
     struct transport *transport;
     struct rpc_server *server; /* that peers connect to; NULL: none */
     struct node_frame_hooks hooks;
-    bool seeks; /* under turn: what the transport was told last */
+    bool seeks; /* in a round: what the transport was told last */
     struct queue *mailbox;
-    struct worker workers[REPLICA_WORKER_COUNT];
-    pthread_t loop_thread;
+    struct scheduler_member *member;
     bool started;
     bool joined;
 
-    pthread_mutex_t turn;
-    /* under turn */
+    /* in a round */
     uint64_t next_tick_ns;
     uint64_t stop_deadline_ns; /* 0: not stopping */
     bool handing_over;
     bool replica_stopped;
-    bool ended;
-    bool may_run_jobs;            /* the holder of the turn may run one when he has given it up */
-    struct node_event *submitted; /* in this round, in order; routed when it has sent its frames */
-    struct node_event **submitted_end;
-    struct in_passing in_passing[REPLICA_WORKER_COUNT];
+    struct replica_job **submitted_end; /* of the round's list */
     void *items[NODE_EVENTS_PER_ROUND];
     uint64_t replied[RAFT_MEMBERS_MAX]; /* peers whose replies were taken in this round */
     uint32_t replied_count;
@@ -155,10 +121,6 @@ struct node {
     struct continuity continuity;
     struct node_event *held; /* frames of streams that are not proven yet, in order */
     struct node_event **held_end;
-
-    pthread_mutex_t sleep_lock;
-    pthread_cond_t woken_changed;
-    bool woken; /* under sleep_lock: the loop's thread has to look */
 
     atomic_bool leader;
     _Atomic int shortage; /* enum node_shortage */
@@ -178,15 +140,7 @@ struct node {
 };
 
 /* node_threads.c */
-void node__locks_init(struct node *node);
-void node__locks_deinit(struct node *node);
-/* After a push into the mailbox: somebody will look. */
-void node__pushed(struct node *node);
-/* One round, if nobody else is in one: whoever is looks once more. `may_run_jobs`: and runs small
- * jobs behind it. The caller holds no lock. */
-void node__take_turn(struct node *node, bool may_run_jobs);
-int node__threads_start(struct node *node) MUST_USE;
-void node__threads_join(struct node *node);
+void node__run_round(void *context, struct scheduler_round *round);
 void node__submit(void *context, struct replica_job *job);
 void node__publish(struct node *node);
 /* What an event that nobody will look at any more carries is answered ERR_SHUTDOWN. takes */

@@ -1,196 +1,60 @@
-/* The threads of a node: the loop, which feeds the replica, and its three workers, which run its
- * jobs.
+/* A node's round, which the scheduler (scheduler/scheduler.h) runs on any of its threads.
  *
- * The loop is a turn, not a thread. Its own thread takes one when ticks are due, when it is woken,
- * and again as long as something has arrived meanwhile. But to wake a sleeping thread costs 40 µs,
- * so a thread that has brought something takes the turn itself, if nobody has it: a queue's thread
- * of rpc when it has taken all that has arrived, a worker when its job is done. One round each:
- * with more to do the loop's thread comes in, and the two work side by side.
- *
- * One round: take what is in the mailbox; peers' frames and finished jobs first, then the ticks
+ * One round: take what is in the mailbox; finished jobs and peers' frames first, then the ticks
  * that are due, then commands and reads, then one replica_poll. Ticks come before reads because a
  * leader whose process was stopped for a while must find its lease expired before it serves from
  * it; frames come before ticks because a follower in the same place would otherwise campaign
  * against a leader whose heartbeats lie in its mailbox.
  *
  * Stopping: leadership is handed over (for one election timeout at most), then the replica stops,
- * then the loop goes on only until every job is back.
+ * then rounds go on only until every job is back.
  *
- * Polling instead of waking would waste scarce cores. The work is divided as follows:
+ * These jobs are small enough to run inline:
  *   - At low load, the receiving thread applies batches of up to 16 KiB. It also serves up to
- *     two batches of 64 gets, unless that was recently slow. Other reads use the apply thread,
+ *     two batches of 64 gets, unless that was recently slow. Other reads use an apply thread,
  *     so that both work in parallel.
- *   - The leader syncs on the persist thread, so that it can receive replies. It sends frames
- *     first, because the woken thread could take its core.
  *   - A follower syncs appends of up to 1 KiB on the receiving thread, unless its disk was
- *     recently slow. While another replica is down and the leader serves reads, it uses the
- *     persist thread, because the reads would wait for its disk.
- *   - While an entry is uncommitted, up to 16 KiB of commands accumulate for the next, which
- *     lowers tail latency. */
+ *     recently slow. A leader syncs on a persist thread, so that it can receive replies.
+ *
+ * While an entry is uncommitted, up to 16 KiB of commands accumulate for the next, which lowers
+ * tail latency. */
 #include "raft/runtime/node_internal.h"
 
 #include "base/assert.h"
 #include "base/log.h"
-#include "base/mutant.h"
-#include "base/threads/condition.h"
-#include "base/threads/thread.h"
+#include "base/scope.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
 
-/* ---- workers --------------------------------------------------------------------------------- */
-
-static void job_back(struct node *node, struct node_event *event)
-{
-    int error = queue_push_always(node->mailbox, event, 0);
-    ASSERT_CMP(error, ==, 0); /* the mailbox is closed only when every job is back */
-}
-
-/* The persist worker takes all that waits, to sync once; the others one at a time, so that what is
- * done is told at once. */
-static size_t jobs_per_run(const struct worker *worker)
-{
-    return worker->kind == REPLICA_PERSIST ? NODE_PERSIST_JOBS_PER_SYNC : 1;
-}
-
-/* A disk that was slow for one will be for the next: whoever ran it, those to come are the
- * worker's for a while. */
-static void mind_slowness(struct node *node, enum replica_worker kind, uint64_t begun_ns)
-{
-    uint64_t ended_ns = clock_now_ns(node->options.clock);
-    uint64_t took_ns = ended_ns - begun_ns;
-    uint64_t until_ns = ended_ns + took_ns * NODE_PASSING_PAUSE;
-    _Atomic uint64_t *not_before_ns = &node->in_passing[kind].not_before_ns;
-    if (took_ns > NODE_PASSING_SLOW_NS &&
-        until_ns > atomic_load_explicit(not_before_ns, memory_order_relaxed)) {
-        atomic_store_explicit(not_before_ns, until_ns, memory_order_relaxed);
-    }
-}
-
-/* Large apply jobs are expected to be slow. A small one that is this slow must keep its successors
- * off the RPC thread, where each would cause an election. */
-static bool would_miss_heartbeat(const struct node *node, const struct replica_job *job,
-                                 uint64_t begun_ns)
-{
-    uint64_t heartbeat_ns = node->options.heartbeat_ticks * node->options.tick_ns;
-    return job->is_small && clock_now_ns(node->options.clock) - begun_ns > heartbeat_ns;
-}
-
-static void *worker_main(void *context)
-{
-    struct worker *worker = context;
-    void *items[NODE_PERSIST_JOBS_PER_SYNC];
-    size_t count;
-    while ((count = queue_pop(worker->jobs, items, jobs_per_run(worker), UINT64_MAX)) > 0) {
-        struct replica_job *jobs[NODE_PERSIST_JOBS_PER_SYNC];
-        for (size_t i = 0; i < count; i++) {
-            jobs[i] = ((struct node_event *)items[i])->as.job;
-        }
-        uint64_t begun_ns = clock_now_ns(worker->node->options.clock);
-        replica_jobs_run(jobs, count);
-        if (worker->kind != REPLICA_APPLY ||
-            would_miss_heartbeat(worker->node, jobs[0], begun_ns)) {
-            mind_slowness(worker->node, worker->kind, begun_ns);
-        }
-        for (size_t i = 0; i < count; i++) {
-            job_back(worker->node, items[i]);
-        }
-        node__take_turn(worker->node, false);
-    }
-    return NULL;
-}
-
-static void hand_to_worker(struct node *node, struct node_event *event)
-{
-    int error = queue_push_always(node->workers[event->as.job->worker].jobs, event, 0);
-    ASSERT_CMP(error, ==, 0);
-}
+/* ---- jobs ------------------------------------------------------------------------------------ */
 
 /* The thread may be the only one that hears the peers, and a leader who hears nobody steps down. So
  * it applies nothing that may have to wait. A leader syncs while its followers do, so it leaves
  * that to its worker. So does a follower while reads need it, or they would wait for its disk: a
  * worker has to be woken, which costs who gets and puts by turns a twelfth. */
-static bool would_go_deaf(const struct node *node, const struct replica_job *job)
+static void note_blocking_workers(const struct node *node, struct scheduler_round *round)
 {
-    switch (job->worker) {
-    case REPLICA_PERSIST:
-        return replica_leads(node->replica) || replica_must_confirm_reads(node->replica);
-    case REPLICA_APPLY:
-        return replica_apply_waits(node->replica);
-    case REPLICA_BACKGROUND:
-    case REPLICA_WORKER_COUNT:
-        break;
-    }
-    return false;
-}
-
-static bool may_run_in_passing(const struct node *node, const struct replica_job *job)
-{
-    const struct in_passing *passing = &node->in_passing[job->worker];
-    return node->may_run_jobs && job->is_small &&
-           clock_now_ns(node->options.clock) >=
-               atomic_load_explicit(&passing->not_before_ns, memory_order_relaxed) &&
-           !would_go_deaf(node, job);
+    round->may_block[REPLICA_PERSIST] =
+        replica_leads(node->replica) || replica_must_confirm_reads(node->replica);
+    round->may_block[REPLICA_APPLY] = replica_apply_waits(node->replica);
 }
 
 void node__submit(void *context, struct replica_job *job)
 {
     struct node *node = context;
-    struct node_event *event = mem_calloc(1, sizeof(*event));
-    event->kind = EVENT_JOB;
-    event->as.job = job;
-    *node->submitted_end = event;
-    node->submitted_end = &event->next;
+    job->next = NULL;
+    *node->submitted_end = job;
+    node->submitted_end = &job->next;
 }
 
-static void route(struct node *node, struct node_event *event)
+static void take_back_jobs(struct replica_job *job)
 {
-    struct worker *worker = &node->workers[event->as.job->worker];
-    struct in_passing *passing = &node->in_passing[event->as.job->worker];
-    bool alone = worker->out == 0;
-    worker->out++;
-    if ((passing->running || passing->next != NULL) && !MUTANT(inline_job_overtaken)) {
-        *passing->behind_end = event;
-        passing->behind_end = &event->next;
-    } else if ((alone || MUTANT(inline_job_reordered)) && may_run_in_passing(node, event->as.job)) {
-        passing->next = event;
-    } else {
-        hand_to_worker(node, event);
-    }
-}
-
-/* At the end of a round: on a machine with few cores a worker that is woken earlier takes the core
- * from under the frames to the followers, and they are what the round was for. */
-static void route_submitted(struct node *node)
-{
-    struct node_event *event = node->submitted;
-    node->submitted = NULL;
-    node->submitted_end = &node->submitted;
-    while (event != NULL) {
-        struct node_event *next = event->next;
-        event->next = NULL;
-        route(node, event);
-        event = next;
-    }
-}
-
-/* A job is back from where it ran. What waited behind one that was run in passing follows. */
-static void job_taken_back(struct node *node, const struct replica_job *job)
-{
-    struct in_passing *passing = &node->in_passing[job->worker];
-    node->workers[job->worker].out--;
-    if (!passing->running) {
-        return;
-    }
-    passing->running = false;
-    struct node_event *event = passing->behind;
-    passing->behind = NULL;
-    passing->behind_end = &passing->behind;
-    while (event != NULL) {
-        struct node_event *next = event->next;
-        hand_to_worker(node, event);
-        event = next;
+    while (job != NULL) {
+        struct replica_job *next = job->next;
+        replica_job_done(job);
+        job = next;
     }
 }
 
@@ -246,7 +110,6 @@ static void event_free(struct node *node, struct node_event *event)
     case EVENT_CHANGE:
         atomic_fetch_sub_explicit(&node->admin_count, 1, memory_order_relaxed);
         break;
-    case EVENT_JOB:
     case EVENT_WAKE:
     case EVENT_STOP:
     case EVENT_READ:
@@ -269,8 +132,6 @@ void node__event_refuse(struct node *node, struct node_event *event)
     case EVENT_CHANGE:
         event->as.admin.done(event->as.admin.context, ERR_SHUTDOWN);
         break;
-    case EVENT_JOB:
-        UNREACHABLE();
     case EVENT_FRAME:
     case EVENT_WAKE:
     case EVENT_STOP:
@@ -291,10 +152,6 @@ static void take_news(struct node *node, struct node_event *event)
         if (!frame_event(node, event)) {
             return;
         }
-        break;
-    case EVENT_JOB:
-        job_taken_back(node, event->as.job);
-        replica_job_done(event->as.job);
         break;
     case EVENT_WAKE:
         count = transport_losses(node->transport, losses);
@@ -359,7 +216,6 @@ static void take_request(struct node *node, struct node_event *event)
                               event->as.admin.context);
         break;
     case EVENT_FRAME:
-    case EVENT_JOB:
     case EVENT_WAKE:
     case EVENT_STOP:
         return; /* taken before, and freed: never here */
@@ -423,7 +279,7 @@ static void begin_stop(struct node *node)
 {
     uint64_t patience_ns = node->options.tick_ns * node->options.election_ticks;
     node->stop_deadline_ns = clock_now_ns(node->options.clock) + patience_ns;
-    if (replica_role(node->replica) == NODE_LEADER) {
+    if (replica_role(node->replica) == NODE_LEADER && !scope_has_failed(scope_current())) {
         node->handing_over = true;
         replica_transfer(node->replica, 0, handed_over, node);
     }
@@ -496,9 +352,10 @@ static void release_held_frames(struct node *node)
     replica_poll(node->replica);
 }
 
-/* With the turn. */
-static void run_round(struct node *node)
+void node__run_round(void *context, struct scheduler_round *round)
 {
+    struct node *node = context;
+    node->submitted_end = &round->submitted;
     size_t count = queue_pop(node->mailbox, node->items, NODE_EVENTS_PER_ROUND, 0);
     size_t requests = 0;
     /* In this order, the usable bytes are at least as recent as the state. */
@@ -509,6 +366,7 @@ static void run_round(struct node *node)
     if (atomic_load_explicit(&node->yield_ticks, memory_order_relaxed) != 0) {
         replica_yield_leadership(node->replica, atomic_exchange(&node->yield_ticks, 0));
     }
+    take_back_jobs(round->done);
     for (size_t i = 0; i < count; i++) {
         struct node_event *event = node->items[i];
         if (is_request(event)) {
@@ -522,7 +380,7 @@ static void run_round(struct node *node)
     for (size_t i = 0; i < requests; i++) {
         take_request(node, node->items[i]);
     }
-    node->ended = go_on_stopping(node);
+    round->has_ended = go_on_stopping(node);
     if (!node->replica_stopped) {
         replica_poll(node->replica);
         release_held_frames(node);
@@ -531,25 +389,19 @@ static void run_round(struct node *node)
     } else {
         node->next_tick_ns = UINT64_MAX;
     }
-    route_submitted(node);
+    node->submitted_end = NULL;
+    note_blocking_workers(node, round);
+    round->due_ns = sleep_until_ns(node);
     node__publish(node);
     atomic_fetch_add_explicit(&node->rounds, 1, memory_order_relaxed);
-}
-
-static void wake_loop(struct node *node)
-{
-    pthread_mutex_lock(&node->sleep_lock);
-    bool was = node->woken;
-    node->woken = true;
-    pthread_mutex_unlock(&node->sleep_lock);
-    if (!was) {
-        pthread_cond_signal(&node->woken_changed);
+    if (count == NODE_EVENTS_PER_ROUND) {
+        scheduler_notify(node->member);
     }
 }
 
 uint64_t node_rounds(struct node *node)
 {
-    wake_loop(node);
+    scheduler_notify(node->member);
     return atomic_load_explicit(&node->rounds, memory_order_relaxed);
 }
 
@@ -566,166 +418,12 @@ void node_set_snapshot_rate(struct node *node, uint64_t bytes_per_s)
 void node_yield_leadership(struct node *node, uint64_t ns)
 {
     atomic_store(&node->yield_ticks, ns / node->options.tick_ns);
-    wake_loop(node);
+    scheduler_notify(node->member);
 }
 
 void node_set_room(struct node *node, enum node_room room)
 {
     if (atomic_exchange(&node->room, (int)room) != (int)room) {
-        wake_loop(node);
+        scheduler_notify(node->member);
     }
-}
-
-void node__pushed(struct node *node)
-{
-    if (!rpc_turn_follows(node->rpc)) {
-        wake_loop(node);
-    }
-}
-
-static void run_in_passing(struct node *node, struct node_event *event)
-{
-    struct replica_job *const jobs[] = {event->as.job};
-    uint64_t begun_ns = clock_now_ns(node->options.clock);
-    replica_jobs_run(jobs, 1);
-    mind_slowness(node, event->as.job->worker, begun_ns);
-    job_back(node, event);
-}
-
-void node__take_turn(struct node *node, bool may_run_jobs)
-{
-    bool ended = false;
-    bool runs;
-    do {
-        /* Whoever has the turn looks into the mailbox after he has given it up. */
-        if (pthread_mutex_trylock(&node->turn) != 0) {
-            return;
-        }
-        if (!node->ended) {
-            node->may_run_jobs = may_run_jobs;
-            run_round(node);
-            node->may_run_jobs = false;
-        }
-        ended = node->ended;
-        struct node_event *events[REPLICA_WORKER_COUNT];
-        runs = false;
-        for (uint32_t i = 0; i < REPLICA_WORKER_COUNT; i++) {
-            struct in_passing *passing = &node->in_passing[i];
-            events[i] = passing->next;
-            passing->next = NULL;
-            passing->running = passing->running || events[i] != NULL;
-            runs = runs || events[i] != NULL;
-        }
-        pthread_mutex_unlock(&node->turn);
-        if (runs && queue_count(node->mailbox) > 0) {
-            wake_loop(node); /* what came meanwhile need not wait for the jobs */
-        }
-        for (uint32_t i = 0; i < REPLICA_WORKER_COUNT; i++) {
-            if (events[i] != NULL) {
-                run_in_passing(node, events[i]);
-            }
-        }
-    } while (runs);
-    if (ended || queue_count(node->mailbox) > 0) {
-        wake_loop(node); /* its thread ends with the loop */
-    }
-}
-
-static void turn_end(void *context)
-{
-    struct node *node = context;
-    if (queue_count(node->mailbox) > 0) {
-        node__take_turn(node, true);
-    }
-}
-
-static void sleep_until(struct node *node, uint64_t deadline_ns)
-{
-    pthread_mutex_lock(&node->sleep_lock);
-    while (!node->woken &&
-           condition_wait_until(&node->woken_changed, &node->sleep_lock, deadline_ns)) {
-    }
-    node->woken = false;
-    pthread_mutex_unlock(&node->sleep_lock);
-}
-
-static void *loop_main(void *context)
-{
-    struct node *node = context;
-    bool ended = false;
-    while (!ended) {
-        pthread_mutex_lock(&node->turn);
-        run_round(node);
-        ended = node->ended;
-        uint64_t deadline_ns = sleep_until_ns(node);
-        pthread_mutex_unlock(&node->turn);
-        if (!ended && queue_count(node->mailbox) == 0) {
-            sleep_until(node, deadline_ns);
-        }
-    }
-    return NULL;
-}
-
-/* ---- starting and joining -------------------------------------------------------------------- */
-
-int node__threads_start(struct node *node)
-{
-    static const char *const names[REPLICA_WORKER_COUNT] = {
-        [REPLICA_PERSIST] = "raft-persist",
-        [REPLICA_APPLY] = "raft-apply",
-        [REPLICA_BACKGROUND] = "raft-background",
-    };
-    int error = 0;
-    node->next_tick_ns = clock_now_ns(node->options.clock) + node->options.tick_ns;
-    for (size_t i = 0; i < REPLICA_WORKER_COUNT && error == 0; i++) {
-        error = thread_start(&node->workers[i].thread, names[i], worker_main, &node->workers[i]);
-        node->workers[i].running = error == 0;
-    }
-    if (error == 0) {
-        error = thread_start(&node->loop_thread, "raft-loop", loop_main, node);
-    }
-    node->started = error == 0;
-    if (error == 0) {
-        rpc_set_turn_end(node->rpc, turn_end, node);
-    } else {
-        node__threads_join(node);
-    }
-    return error;
-}
-
-void node__threads_join(struct node *node)
-{
-    if (node->started && !node->joined) {
-        pthread_join(node->loop_thread, NULL);
-    }
-    node->joined = true;
-    for (size_t i = 0; i < REPLICA_WORKER_COUNT; i++) {
-        queue_close(node->workers[i].jobs);
-        if (node->workers[i].running) {
-            pthread_join(node->workers[i].thread, NULL);
-            node->workers[i].running = false;
-        }
-    }
-}
-
-void node__locks_init(struct node *node)
-{
-    pthread_mutex_init(&node->lock, NULL);
-    pthread_mutex_init(&node->turn, NULL);
-    pthread_mutex_init(&node->sleep_lock, NULL);
-    /* Deadlines are of the monotonic clock: a step of the wall clock must not hold the loop. */
-    condition_init(&node->woken_changed);
-    node->submitted_end = &node->submitted;
-    for (uint32_t i = 0; i < REPLICA_WORKER_COUNT; i++) {
-        node->in_passing[i].behind_end = &node->in_passing[i].behind;
-        atomic_init(&node->in_passing[i].not_before_ns, 0);
-    }
-}
-
-void node__locks_deinit(struct node *node)
-{
-    pthread_cond_destroy(&node->woken_changed);
-    pthread_mutex_destroy(&node->sleep_lock);
-    pthread_mutex_destroy(&node->turn);
-    pthread_mutex_destroy(&node->lock);
 }

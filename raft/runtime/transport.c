@@ -23,6 +23,7 @@
 #include "base/log.h"
 #include "base/metrics.h"
 #include "base/rng.h"
+#include "base/rpc/bundle/bundle.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 
@@ -478,6 +479,7 @@ static void open_locked(struct peer *peer)
         set_back_off_locked(peer);
         return;
     }
+    rpc_stream_allow_bundles(peer->ours);
     peer->opened_at_ns = now_ns;
     peer->refs++;
     transport->open_count++;

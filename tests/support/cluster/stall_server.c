@@ -82,11 +82,11 @@ ssize_t write(int fd, const void *buf, size_t n)
 int clock_gettime(clockid_t clock_id, struct timespec *tp)
 {
     static _Thread_local int (*next)(clockid_t, struct timespec *);
-    static _Thread_local char thread_name[16];
     if (next == NULL) {
         *(void **)&next = dlsym(RTLD_NEXT, "clock_gettime");
-        (void)prctl(PR_GET_NAME, thread_name);
     }
+    char thread_name[16] = ""; /* changes with the thread's work */
+    (void)prctl(PR_GET_NAME, thread_name);
     if (strcmp(thread_name, "raft-apply") == 0) {
         stall("worker");
     }

@@ -3,6 +3,7 @@
 #include "base/log.h"
 #include "support/node/kv_machine.h"
 #include "raft/runtime/node_internal.h"
+#include "raft/runtime/scheduler/scheduler_internal.h"
 #include "raft/replica/replica_internal.h"
 
 #include <setjmp.h>
@@ -84,16 +85,13 @@ static uint64_t fixture_wall_ns(void *context)
 
 static bool workers_idle(struct fixture *fixture)
 {
-    struct node *node = fixture->node;
-    bool idle = true;
-    pthread_mutex_lock(&node->turn);
+    struct scheduler_member *member = fixture->node->member;
+    pthread_mutex_lock(&member->scheduler->mutex);
+    bool idle = !member->is_ready && !member->is_running;
     for (uint32_t i = 0; i < REPLICA_WORKER_COUNT; i++) {
-        idle = idle && node->workers[i].out == 0;
+        idle = idle && !member->lanes[i].is_claimed;
     }
-    pthread_mutex_unlock(&node->turn);
-    if (queue_count(node->mailbox) > 0) { /* who had the turn looks once more */
-        node__take_turn(node, false);
-    }
+    pthread_mutex_unlock(&member->scheduler->mutex);
     return idle;
 }
 
@@ -257,11 +255,26 @@ static enum round round_of(struct fixture *fixture)
     return round;
 }
 
+static thread_local bool is_like_rpc;
+
+/* What a thread of rpc does at the end of its turn. */
+static void end_turn(struct fixture *fixture)
+{
+    struct scheduler_member *member = fixture->node->member;
+    pthread_mutex_lock(&member->scheduler->mutex);
+    scheduler__make_ready(member);
+    pthread_mutex_unlock(&member->scheduler->mutex);
+    bool outer = is_like_rpc;
+    is_like_rpc = true;
+    scheduler__run(member->scheduler, ROLE_RPC, (struct lane_list){});
+    is_like_rpc = outer;
+}
+
 static void round_serve(void *context, int error)
 {
     struct fixture *fixture = context;
     assert_int_equal(error, ERR_NOT_LEADER);
-    bool ours = fixture->node->may_run_jobs;
+    bool ours = is_like_rpc;
     if (ours) {
         fixture->within_round(fixture);
     }
@@ -285,7 +298,7 @@ static void take_turn(struct fixture *fixture, void (*within)(struct fixture *fi
         fixture->within_round = within;
         round_set(fixture, ROUND_PENDING);
         push_read(fixture, round_serve);
-        node__take_turn(fixture->node, true);
+        end_turn(fixture);
         while (round_of(fixture) == ROUND_PENDING && now_ns() < end_ns) {
             nap();
         }
@@ -389,7 +402,7 @@ static void expect_the_workers_for_a_while(struct fixture *fixture)
     take_turn(fixture, submit_small_b);
     wait_idle(fixture);
     assert_false(pthread_equal(fixture->jobs[1].thread, pthread_self()));
-    atomic_fetch_add(&fixture->clock_ns, NODE_PASSING_PAUSE * NS_PER_S);
+    atomic_fetch_add(&fixture->clock_ns, SCHEDULER_SLOW_PAUSE * NS_PER_S);
     take_turn(fixture, submit_small_c);
     assert_true(pthread_equal(fixture->jobs[2].thread, pthread_self()));
     wait_released(fixture, 3);
@@ -444,11 +457,11 @@ static void test_node_jobs_of_applying_that_may_wait_are_the_workers(void **stat
     struct fixture *fixture = *state;
     struct replica *replica = fixture->node->replica;
     fixture->worker = REPLICA_APPLY;
-    pthread_mutex_lock(&fixture->node->turn);
+    pthread_mutex_lock(&fixture->node->member->scheduler->mutex); /* no round runs: it is idle */
     ops = *replica->sm.ops;
     ops.apply_waits = tell_waits;
     replica->sm.ops = &ops;
-    pthread_mutex_unlock(&fixture->node->turn);
+    pthread_mutex_unlock(&fixture->node->member->scheduler->mutex);
     atomic_store(&apply_waits, true);
     take_turn(fixture, submit_small_b);
     wait_idle(fixture);
@@ -472,7 +485,7 @@ static void *bring_second(void *context)
 {
     struct fixture *fixture = context;
     push_read(fixture, second_serve);
-    node__take_turn(fixture->node, true); /* somebody has it: he has to look */
+    end_turn(fixture); /* somebody has it: he has to look */
     return NULL;
 }
 
