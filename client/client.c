@@ -9,6 +9,7 @@
 
 #include "base/assert.h"
 #include "base/rng.h"
+#include "base/rpc/bundle/bundle.h"
 #include "base/threads/condition.h"
 #include "client/batching.h"
 #include "client/caller.h"
@@ -213,6 +214,7 @@ static bool collect(struct skv_client *client, bool deliver, bool send, struct r
 
 static void send_batches(struct skv_client *client, struct round *round)
 {
+    rpc_bundle_begin();
     for (uint32_t i = 0; i < round->batch_count; i++) {
         struct router_batch *batch = &round->batches[i];
         if (rpc_stream_send(round->streams[i], &batch->message) != 0) {
@@ -223,6 +225,8 @@ static void send_batches(struct skv_client *client, struct round *round)
         buf_deinit(&batch->message);
         rpc_stream_unref(round->streams[i]);
     }
+    rpc_bundle_flush(); /* the servers work while the callbacks run */
+    rpc_bundle_end();
 }
 
 static int completion_code(struct skv_client *client, const struct router_completion *completion)
@@ -790,7 +794,7 @@ static void destroy(struct skv_client *client)
     controller_client_destroy(client->controllers);
     pthread_mutex_lock(&client->mutex);
     client__connections_cancel_all(client);
-    while (client->connections != NULL) {
+    while (client->connections != NULL || client->users_inside > 0) {
         pthread_cond_wait(&client->changed, &client->mutex);
     }
     pthread_mutex_unlock(&client->mutex);

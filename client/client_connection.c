@@ -5,11 +5,40 @@
  * router, frees the connection and its channel. */
 #include "client/client_internal.h"
 
+#include "base/rpc/bundle/bundle.h"
+#include "base/rpc/service.h"
 #include "proto/methods.h"
 #include <stdlib.h>
 
 /* All that the router can have in flight to one leader, so that a send is never refused for room. */
 #define SEND_BYTES_MAX (10ull * RPC_MESSAGE_BYTES_MAX)
+
+/* The client whose replies this thread has taken, and which it has yet to pump. */
+static thread_local struct skv_client *pump_scheduled;
+
+static void pump_now(void *context)
+{
+    struct skv_client *client = context;
+    pump_scheduled = pump_scheduled == client ? NULL : pump_scheduled;
+    client__pump(client);
+    pthread_mutex_lock(&client->mutex);
+    client->users_inside--;
+    if (client->closing) {
+        pthread_cond_broadcast(&client->changed);
+    }
+    pthread_mutex_unlock(&client->mutex);
+}
+
+/* Mutex held. Replies that arrive together are all taken first, so that the next batches leave
+ * together too. False: the caller must pump. */
+static bool schedule_pump(struct skv_client *client)
+{
+    if (pump_scheduled != client && rpc_defer(pump_now, client)) {
+        pump_scheduled = client;
+        client->users_inside++;
+    }
+    return pump_scheduled == client;
+}
 
 static bool batch_answered(void *context, struct rpc_stream *stream, struct bytes message,
                            struct blob *owner)
@@ -27,8 +56,11 @@ static bool batch_answered(void *context, struct rpc_stream *stream, struct byte
         /* With the mutex: whoever takes the next batch sends it after this. */
         rpc_stream_rest(stream);
     }
+    bool is_scheduled = schedule_pump(client);
     pthread_mutex_unlock(&client->mutex);
-    client__pump(client);
+    if (!is_scheduled) {
+        client__pump(client);
+    }
     return true;
 }
 
@@ -100,6 +132,7 @@ struct rpc_stream *client__connection_stream(struct skv_client *client,
             free(connection);
             return NULL;
         }
+        rpc_stream_allow_bundles(connection->stream);
         connection->next = client->connections;
         client->connections = connection;
     }

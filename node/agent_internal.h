@@ -6,6 +6,8 @@
  *     tls/                ca.pem, node.pem and node.key, if the cluster has a built-in CA
  *     replicas/G-R/       the --data of replica R of group G; group 0 is the controllers
  *     replicas/G-R.conf   its --config, generated
+ *     shared-log/         the data replicas' latest log writes (raft/wal/shared_log.h)
+ *     host.lock           held by the process that uses it
  *     gateway.conf        the --config of the Redis gateway, generated
  *     etcd-gateway.conf   the same for the etcd gateway
  *     sync-probe          rewritten to measure the disk

@@ -24,6 +24,7 @@
 #include <unistd.h>
 
 enum { SETTINGS_BYTES_MAX = 128 * 1024, GATEWAY_BYTES_MIN = 96 << 20, EXIT_NOT_STARTED = 127 };
+enum { SIGNAL_EXIT_BASE = 128 };
 
 /* The flags that the node sets. Neither a settings file nor the environment may. */
 static const char *const reserved[] = {
@@ -80,6 +81,17 @@ static struct bytes find_setting(const struct buf *text, const char *const *flag
     return (struct bytes){0};
 }
 
+static uint64_t size_setting(const struct buf *settings, const char *flag, uint64_t default_bytes)
+{
+    struct bytes name = find_setting(settings, (const char *const[]){flag, NULL});
+    char text[64] = "";
+    uint64_t bytes = 0;
+    if (name.size > 0) {
+        (void)sscanf((const char *)name.data + name.size, "%*[ \t=\"']%63[^ \t\r\n\"'#]", text);
+    }
+    return parse_size_bytes(text, &bytes) == 0 ? bytes : default_bytes;
+}
+
 /* ---- processes ---- */
 
 struct words {
@@ -106,9 +118,15 @@ static bool is_inherited(const char *variable)
     return strncmp(variable, "NOTIFY_SOCKET=", 14) != 0 && strncmp(variable, "WATCHDOG_", 9) != 0;
 }
 
+struct child_files {
+    int log;
+    int ring;  /* for the recent log, or -1 */
+    int input; /* or -1 */
+};
+
 /* Runs between fork and exec, so it calls only async-signal-safe functions. SIGHUP stays blocked,
  * so that an early reload does not kill the server. */
-static void become_child(pid_t parent, int log_fd, int ring_fd, char **arguments,
+static void become_child(pid_t parent, struct child_files files, char **arguments,
                          char **environment)
 {
     sigset_t blocked;
@@ -118,18 +136,40 @@ static void become_child(pid_t parent, int log_fd, int ring_fd, char **arguments
     (void)setsid(); /* Ctrl-C goes to the node alone, which then stops its replicas */
     int null = open("/dev/null", O_RDWR | O_CLOEXEC);
     if (prctl(PR_SET_PDEATHSIG, SIGTERM) == 0 && getppid() == parent && null >= 0 &&
-        dup2(log_fd, STDERR_FILENO) >= 0 && dup2(null, STDIN_FILENO) >= 0 &&
+        dup2(files.log, STDERR_FILENO) >= 0 &&
+        dup2(files.input >= 0 ? files.input : null, STDIN_FILENO) >= 0 &&
         dup2(null, STDOUT_FILENO) >= 0) {
-        bool has_ring = ring_fd >= 0 && dup2(ring_fd, LOG_RING_INHERITED_FD) >= 0;
+        bool has_ring = files.ring >= 0 && dup2(files.ring, LOG_RING_INHERITED_FD) >= 0;
         closefrom((has_ring ? LOG_RING_INHERITED_FD : STDERR_FILENO) + 1);
         (void)execve(arguments[0], arguments, environment);
     }
     _exit(EXIT_NOT_STARTED);
 }
 
-/* takes the words. `ring_fd` is for the recent log, or -1. */
-static pid_t spawn(const struct agent_settings *settings, struct words *arguments, int log_fd,
-                   int ring_fd)
+/* gives, for child_command_line_free; takes the words. */
+static char **command_line_of(struct words *words)
+{
+    ARRAY_PUSH(&words->list, NULL);
+    return words->list.items;
+}
+
+void child_command_line_free(char **words)
+{
+    for (char **word = words; *word != NULL; word++) {
+        free(*word);
+    }
+    free((void *)words);
+}
+
+int child_exit_code(int wait_status)
+{
+    return WIFEXITED(wait_status) ? WEXITSTATUS(wait_status)
+                                  : SIGNAL_EXIT_BASE + WTERMSIG(wait_status);
+}
+
+/* takes the command line. */
+static pid_t spawn(const struct agent_settings *settings, char **arguments,
+                   struct child_files files)
 {
     static char insecure[] = EXPOSURE_VARIABLE "=true";
     static char supervised[] = "SHARDKV_SUPERVISED=1";
@@ -146,17 +186,13 @@ static pid_t spawn(const struct agent_settings *settings, struct words *argument
     ARRAY_PUSH(&environment, supervised);
     ARRAY_PUSH(&environment, run_by_node);
     ARRAY_PUSH(&environment, NULL);
-    ARRAY_PUSH(&arguments->list, NULL);
     pid_t parent = getpid();
     pid_t pid = _Fork(); /* without the fork handlers of gRPC and the client library */
     if (pid == 0) {
-        become_child(parent, log_fd, ring_fd, arguments->list.items, environment.items);
+        become_child(parent, files, arguments, environment.items);
     }
     int fork_errno = errno;
-    for (size_t i = 0; i < arguments->list.count; i++) {
-        free(arguments->list.items[i]);
-    }
-    ARRAY_DEINIT(&arguments->list);
+    child_command_line_free(arguments);
     ARRAY_DEINIT(&environment);
     errno = fork_errno;
     return pid;
@@ -266,14 +302,43 @@ static void add_arguments(const struct child_common *common, const struct replic
     add_tls_arguments(options, words);
 }
 
-pid_t child_start(const struct child_common *common, const struct replica_spec *spec)
+char **child_command_line(const struct child_common *common, const struct replica_spec *spec)
 {
     struct words words = {0};
     char path[VFS_PATH_BYTES_MAX];
     add_arguments(common, spec, &common->extra_settings[child_kind_of(spec->name)], &words);
     child_path(common, spec->name, ".conf", path);
     add(&words, "--config=%s", path);
-    return spawn(common->options.settings, &words, log_stderr_fd(), recent_logs_open(spec->name));
+    return command_line_of(&words);
+}
+
+pid_t child_start(const struct child_common *common, const struct replica_spec *spec)
+{
+    return spawn(common->options.settings, child_command_line(common, spec),
+                 (struct child_files){log_stderr_fd(), recent_logs_open(spec->name), -1});
+}
+
+pid_t child_start_host(const struct child_common *common, uint32_t trunk_offset, int socket)
+{
+    const struct supervisor_options *options = &common->options;
+    const struct agent_settings *settings = options->settings;
+    struct words words = {0};
+    char address[ADDRESS_BYTES_MAX];
+    agent_listen_address(options->address, trunk_offset, address);
+    add(&words, "%s", common->programs[CHILD_SERVER]);
+    add(&words, "host");
+    add(&words, "--data=%s", options->dir);
+    add(&words, "--listen=%s", address);
+    add(&words, "--cpu-priority=%" PRIu64, settings->cpu_priority);
+    add(&words, "--rpc-threads=%" PRIu64,
+        size_setting(&common->extra_settings[CHILD_SERVER], "rpc-threads", 0));
+    add(&words, "--log-level=%s", settings->log_level);
+    add(&words, "--log-format=%s", settings->log_format);
+    add_tls_arguments(options, &words);
+    /* The data replicas share one log ring, so any of their names opens it. */
+    int ring = recent_logs_open((struct replica_name){.group_id = 1, .id = 1});
+    return spawn(settings, command_line_of(&words),
+                 (struct child_files){log_stderr_fd(), ring, socket});
 }
 
 /* ---- settings ---- */
@@ -316,7 +381,7 @@ pid_t child_start_backups(const struct supervisor_options *options, const char *
     add(&words, "--controllers=%s", options->address);
     add(&words, "--cluster=%s", cluster);
     add_tls_arguments(options, &words);
-    return spawn(options->settings, &words, socket, -1);
+    return spawn(options->settings, command_line_of(&words), (struct child_files){socket, -1, -1});
 }
 
 bool child_find_programs(struct child_common *common)
@@ -347,7 +412,8 @@ static bool program_accepts(const struct child_common *common, enum child_kind k
     add(&words, "--config=%s", path);
     add(&words, "--check");
     int status = 0;
-    pid_t pid = spawn(common->options.settings, &words, log_stderr_fd(), -1);
+    pid_t pid = spawn(common->options.settings, command_line_of(&words),
+                      (struct child_files){log_stderr_fd(), -1, -1});
     return pid > 0 && waitpid(pid, &status, 0) == pid && status == 0;
 }
 
@@ -399,17 +465,6 @@ bool child_read_settings(struct child_common *common)
         common->extra_settings[i] = valid ? texts[i] : common->extra_settings[i];
     }
     return valid;
-}
-
-static uint64_t size_setting(const struct buf *settings, const char *flag, uint64_t default_bytes)
-{
-    struct bytes name = find_setting(settings, (const char *const[]){flag, NULL});
-    char text[64] = "";
-    uint64_t bytes = 0;
-    if (name.size > 0) {
-        (void)sscanf((const char *)name.data + name.size, "%*[ \t=\"']%63[^ \t\r\n\"'#]", text);
-    }
-    return parse_size_bytes(text, &bytes) == 0 ? bytes : default_bytes;
 }
 
 uint64_t child_disk_reserve(const struct child_common *common)

@@ -55,10 +55,17 @@ uint64_t child_disk_reserve(const struct child_common *common);
 void child_path(const struct child_common *common, struct replica_name name, const char *suffix,
                 char out[VFS_PATH_BYTES_MAX]);
 int child_write_settings(const struct child_common *common, struct replica_name name) MUST_USE;
-/* Returns the process ID, or -1 with errno. */
+/* gives a list that ends with NULL. */
+char **child_command_line(const struct child_common *common, const struct replica_spec *spec);
+void child_command_line_free(char **words);
+/* Of a controller or gateway. Returns the process ID, or -1 with errno. */
 pid_t child_start(const struct child_common *common, const struct replica_spec *spec);
+/* The same for the replica host, with `socket` as its standard input. */
+pid_t child_start_host(const struct child_common *common, uint32_t trunk_offset, int socket);
 /* The same for the runner of scheduled backups, with `socket` as its standard error. */
 pid_t child_start_backups(const struct supervisor_options *options, const char *cluster,
                           int socket);
+/* The exit status, or 128 plus the signal. */
+int child_exit_code(int wait_status);
 
 #endif

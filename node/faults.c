@@ -54,10 +54,9 @@ static void add_processes(struct agent *agent, json_t *faults)
     struct replica_status replicas[TOPOLOGY_NODE_REPLICAS_MAX];
     size_t count = supervisor_list(agent->supervisor, replicas);
     for (size_t i = 0; i < count; i++) {
-        uint64_t group_id = replicas[i].name.group_id;
-        (void)snprintf(subject, sizeof(subject), "its replica of group %" PRIu64, group_id);
         report = recent_logs_report(replicas[i].name);
-        add_reported(faults, group_id == 0 ? "its controller" : subject, &report, is_listed);
+        add_reported(faults, replicas[i].name.group_id == 0 ? "its controller" : "its replica host",
+                     &report, is_listed);
     }
     for (enum node_gateway_id id = 0; id < NODE_GATEWAY_COUNT; id++) {
         (void)snprintf(subject, sizeof(subject), "its %s gateway", node_gateways[id].title);

@@ -1,5 +1,5 @@
 /* The log rings (base/log/log_ring.h) of the node and its children. A ring outlives its process, and a
- * restarted process continues it. Any thread, unless stated otherwise. */
+ * restarted process continues it. The name of any data replica stands for the replica host. Any thread, unless stated otherwise. */
 #ifndef AGENT_RECENT_LOGS_H
 #define AGENT_RECENT_LOGS_H
 
@@ -19,7 +19,8 @@ void recent_logs_retire(struct replica_name name);
 /* Of the child's last process; all zero if it has had none. */
 struct self_report recent_logs_report(struct replica_name name);
 
-/* gives an array of file names: "node.log", "GROUP-ID.log" and those of the gateways. */
+/* gives an array of file names: "node.log", "replicas.log", a controller's "0-ID.log", and those of the
+ * gateways. */
 json_t *recent_logs_list(void);
 /* False: there is no such log. */
 bool recent_logs_read(const char *file, struct buf *out);

@@ -8,6 +8,7 @@
 #include "base/threads/worker.h"
 #include "node/child.h"
 #include "node/gateways/liveness.h"
+#include "node/host_process.h"
 #include "node/recent_logs.h"
 #include "server/api/memory.h"
 
@@ -23,13 +24,13 @@
 #define STABLE_NS      (60 * NS_PER_S) /* a process that ran so long restarts without delay */
 #define STOP_NS        (60 * NS_PER_S)
 #define MEASURE_NS     (2 * NS_PER_S)
-enum { MEASURE_REST_TIMES = 1000, SIGNAL_EXIT_BASE = 128 };
+enum { MEASURE_REST_TIMES = 1000 };
 
 struct child {
     struct replica_status status;
     char *peers;
     uint32_t shard_count;
-    pid_t pid; /* 0: not running */
+    pid_t pid; /* 0: not running; of a data replica, the host's */
     bool runs_with_peers;
     bool is_deleted;
     uint64_t started_ns;
@@ -46,6 +47,7 @@ struct supervisor {
     uint64_t missing_memory_bytes; /* as last logged */
     uint64_t measure_due_ns;
     struct worker *deleter;
+    struct host_process *host;
     pthread_mutex_t mutex; /* held while the main thread changes the array or a status */
     ARRAY(struct child) children;
     /* Not among `children`, because the controllers do not assign them. */
@@ -68,6 +70,11 @@ static bool is_gateway(const struct child *child)
     return child_is_gateway(child->status.name);
 }
 
+static bool is_hosted(const struct child *child)
+{
+    return child_kind_of(child->status.name) == CHILD_SERVER;
+}
+
 static void log_child(enum log_level level, const char *event, const struct child *child,
                       const char *more)
 {
@@ -82,13 +89,20 @@ static void log_child(enum log_level level, const char *event, const struct chil
 
 /* ---- processes ---- */
 
-static void request_stop(struct child *child, uint64_t now_ns)
+static void request_stop(struct supervisor *supervisor, struct child *child, uint64_t now_ns)
 {
-    if (child->pid != 0 && child->stopped_ns == 0) {
-        child->stopped_ns = now_ns;
-        (void)kill(child->pid, SIGTERM);
-    } else if (child->pid != 0 && now_ns - child->stopped_ns >= STOP_NS) {
-        (void)kill(child->pid, SIGKILL);
+    if (child->pid == 0) {
+        return;
+    }
+    bool is_first = child->stopped_ns == 0;
+    child->stopped_ns = is_first ? now_ns : child->stopped_ns;
+    bool is_overdue = now_ns - child->stopped_ns >= STOP_NS;
+    if (is_hosted(child) && is_first) {
+        host_process_stop_replica(supervisor->host, child->status.name);
+    } else if (is_hosted(child) && is_overdue) {
+        host_process_signal(supervisor->host, SIGKILL);
+    } else if (is_first || is_overdue) {
+        (void)kill(child->pid, is_first ? SIGTERM : SIGKILL);
     }
 }
 
@@ -106,17 +120,27 @@ static void observe_gateway(struct child *gateway, uint64_t now_ns)
     gateway_liveness_observe(&gateway->liveness, &report, now_ns);
 }
 
+static bool take_exit(struct supervisor *supervisor, struct child *child)
+{
+    if (is_hosted(child)) {
+        return host_process_take_exit(supervisor->host, child->status.name,
+                                      &child->status.exit_code);
+    }
+    int status = 0;
+    bool has_exited = waitpid(child->pid, &status, WNOHANG) == child->pid;
+    child->status.exit_code = has_exited ? child_exit_code(status) : child->status.exit_code;
+    return has_exited;
+}
+
+/* After host_process_poll. */
 static void reap(struct supervisor *supervisor, struct child *child, uint64_t now_ns)
 {
-    int status = 0;
     pthread_mutex_lock(&supervisor->mutex); /* so that no other thread signals a reaped process */
-    if (child->pid == 0 || waitpid(child->pid, &status, WNOHANG) != child->pid) {
+    if (child->pid == 0 || !take_exit(supervisor, child)) {
         pthread_mutex_unlock(&supervisor->mutex);
         return;
     }
     child->status.is_running = false;
-    child->status.exit_code =
-        WIFEXITED(status) ? WEXITSTATUS(status) : SIGNAL_EXIT_BASE + WTERMSIG(status);
     pthread_mutex_unlock(&supervisor->mutex);
     if (child->stopped_ns == 0 && is_gateway(child)) {
         observe_gateway(child, now_ns);
@@ -134,6 +158,20 @@ static void reap(struct supervisor *supervisor, struct child *child, uint64_t no
     child->stopped_ns = 0;
 }
 
+/* TOPOLOGY_PORT_TRUNK, unless a replica has that. */
+static uint32_t trunk_offset(const struct supervisor *supervisor)
+{
+    uint64_t used = 0;
+    for (size_t i = 0; i < supervisor->children.count; i++) {
+        used |= UINT64_C(1) << supervisor->children.items[i].status.port_offset;
+    }
+    uint32_t offset = TOPOLOGY_PORT_TRUNK;
+    while (offset > TOPOLOGY_PORT_FIRST && (used >> offset & 1) != 0) {
+        offset--;
+    }
+    return offset;
+}
+
 static void start(struct supervisor *supervisor, struct child *child, uint64_t now_ns)
 {
     const struct replica_spec spec = {child->status.name, child->status.port_offset, child->peers,
@@ -145,7 +183,9 @@ static void start(struct supervisor *supervisor, struct child *child, uint64_t n
         (void)snprintf(more, sizeof(more), " error=%s", err_name(error));
         log_child(LOG_ERROR, "node.settings_not_written", child, more);
     }
-    pid_t pid = child_start(&supervisor->common, &spec);
+    pid_t pid = is_hosted(child)
+                    ? host_process_start_replica(supervisor->host, &spec, trunk_offset(supervisor))
+                    : child_start(&supervisor->common, &spec);
     child->started_ns = now_ns;
     gateway_liveness_start(&child->liveness, now_ns);
     if (pid < 0) {
@@ -182,9 +222,10 @@ static void stop_and_wait(struct supervisor *supervisor, struct child *children,
     for (bool is_running = true; is_running;) {
         uint64_t now_ns = clock_now_ns(clock_system());
         is_running = false;
+        host_process_poll(supervisor->host);
         for (size_t i = 0; i < count; i++) {
             struct child *child = &children[i];
-            request_stop(child, now_ns);
+            request_stop(supervisor, child, now_ns);
             reap(supervisor, child, now_ns);
             is_running |= child->pid != 0;
         }
@@ -313,7 +354,7 @@ void supervisor_reload(struct supervisor *supervisor)
     /* A gateway notices renewed certificates by itself, but reads its settings only once. */
     for (enum node_gateway_id id = 0; id < NODE_GATEWAY_COUNT; id++) {
         if (!bytes_equal(blob_view(former[id]), buf_view(&settings[id]))) {
-            request_stop(&supervisor->gateways[id], clock_now_ns(clock_system()));
+            request_stop(supervisor, &supervisor->gateways[id], clock_now_ns(clock_system()));
         }
         blob_unref(former[id]);
     }
@@ -324,11 +365,13 @@ void supervisor_yield_leadership(struct supervisor *supervisor)
 {
     pthread_mutex_lock(&supervisor->mutex);
     for (size_t i = 0; i < supervisor->children.count; i++) {
-        if (supervisor->children.items[i].status.is_running) {
-            (void)kill(supervisor->children.items[i].pid, SERVER_YIELD_SIGNAL);
+        const struct child *child = &supervisor->children.items[i];
+        if (child->status.is_running && !is_hosted(child)) {
+            (void)kill(child->pid, SERVER_YIELD_SIGNAL);
         }
     }
     pthread_mutex_unlock(&supervisor->mutex);
+    host_process_signal(supervisor->host, SERVER_YIELD_SIGNAL);
 }
 
 uint64_t supervisor_disk_reserve(const struct supervisor *supervisor)
@@ -367,14 +410,22 @@ static void divide_memory(struct supervisor *supervisor)
 static void reload_children(struct supervisor *supervisor)
 {
     supervisor->must_reload = false;
+    bool reloads_host = false;
     for (size_t i = 0; i < supervisor->children.count; i++) {
         const struct child *child = &supervisor->children.items[i];
         if (child->pid != 0 && child->stopped_ns == 0) {
             /* On a full disk, the next call tries again. */
             bool is_written = child_write_settings(&supervisor->common, child->status.name) == 0;
             supervisor->must_reload |= !is_written;
-            (void)kill(child->pid, is_written ? SIGHUP : 0);
+            if (is_written && is_hosted(child)) {
+                reloads_host = true;
+            } else if (is_written) {
+                (void)kill(child->pid, SIGHUP);
+            }
         }
+    }
+    if (reloads_host) {
+        host_process_signal(supervisor->host, SIGHUP);
     }
 }
 
@@ -389,7 +440,7 @@ static uint64_t tend_gateway(struct supervisor *supervisor, enum node_gateway_id
     }
     reap(supervisor, gateway, now_ns);
     if (gateway->stopped_ns != 0) {
-        request_stop(gateway, now_ns);
+        request_stop(supervisor, gateway, now_ns);
     }
     return start_if_due(supervisor, gateway, now_ns, wait_ns);
 }
@@ -398,11 +449,12 @@ uint64_t supervisor_tend(struct supervisor *supervisor)
 {
     uint64_t now_ns = clock_now_ns(clock_system());
     uint64_t wait_ns = RESTART_MAX_NS;
+    host_process_poll(supervisor->host);
     for (size_t i = supervisor->children.count; i-- > 0;) {
         struct child *child = &supervisor->children.items[i];
         reap(supervisor, child, now_ns);
         if (child->is_deleted || (child->peers != NULL && !child->runs_with_peers)) {
-            request_stop(child, now_ns);
+            request_stop(supervisor, child, now_ns);
         }
         if (child->is_deleted && child->pid == 0 && move_to_trash(supervisor, child)) {
             free(child->peers);
@@ -480,6 +532,9 @@ bool supervisor_gateway_fails(struct supervisor *supervisor, enum node_gateway_i
 /* The port of a process that has exited may belong to another one by now. */
 uint16_t supervisor_metrics_port(struct supervisor *supervisor, struct replica_name name)
 {
+    if (child_kind_of(name) == CHILD_SERVER) {
+        return host_process_metrics_port(supervisor->host, name);
+    }
     pthread_mutex_lock(&supervisor->mutex);
     const struct child *child =
         child_is_gateway(name) ? &supervisor->gateways[name.group_id] : find(supervisor, name);
@@ -508,6 +563,7 @@ bool supervisor_create(const struct supervisor_options *options, struct supervis
         supervisor->gateways[id].status.name.group_id = id;
     }
     pthread_mutex_init(&supervisor->mutex, NULL);
+    supervisor->host = host_process_create(&supervisor->common);
     bool usable =
         child_find_programs(&supervisor->common) && child_read_settings(&supervisor->common);
     if (usable && worker_create(&supervisor->deleter) != 0) {
@@ -519,6 +575,7 @@ bool supervisor_create(const struct supervisor_options *options, struct supervis
         return false;
     }
     if (!options->settings->config.check) {
+        host_process_replay_log(&supervisor->common);
         (void)!worker_add(supervisor->deleter, empty_trash, supervisor);
     }
     *out = supervisor;
@@ -533,6 +590,7 @@ void supervisor_destroy(struct supervisor *supervisor)
     /* The gateways' requests in flight may need this node's replicas. */
     stop_and_wait(supervisor, supervisor->gateways, NODE_GATEWAY_COUNT);
     stop_and_wait(supervisor, supervisor->children.items, supervisor->children.count);
+    host_process_destroy(supervisor->host);
     for (size_t i = 0; i < supervisor->children.count; i++) {
         free(supervisor->children.items[i].peers);
     }

@@ -1,6 +1,6 @@
-/* Runs a node's replicas and its gateways as child processes, and restarts those that exit.
- * The children stop when the node's process dies. Main thread, unless stated
- * otherwise. */
+/* Runs a node's data replicas in its replica host (host_process.h), and its controller and gateways
+ * as child processes. It restarts those that exit. All stop when the node's process dies. Main
+ * thread, unless stated otherwise. */
 #ifndef AGENT_SUPERVISOR_H
 #define AGENT_SUPERVISOR_H
 
@@ -31,7 +31,7 @@ struct replica_status {
     struct replica_name name;
     uint32_t port_offset;
     bool is_running;
-    int exit_code; /* of its last process, or 128 plus the signal */
+    int exit_code; /* of its last run, or 128 plus the signal */
     uint64_t disk_bytes;
 };
 

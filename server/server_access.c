@@ -2,7 +2,7 @@
 #include "server/server_access.h"
 
 #include "base/codec.h"
-#include "base/threads/ticker.h"
+#include "base/threads/routine.h"
 #include "server/auth/rules_exchange.h"
 #include <string.h>
 
@@ -87,7 +87,13 @@ static void update_servers(const struct access *access, const struct raft_member
     auth_know_servers(access->server->auth, AUTH_FROM_PEERS, peers, peer_count);
 }
 
-static void maintain(void *context)
+static uint64_t next_tick_ns(void)
+{
+    return routine_next_tick(clock_now_ns(clock_system()), TICK_NS);
+}
+
+/* routine_fn */
+static uint64_t maintain(void *context)
 {
     const struct access *access = context;
     struct server *server = access->server;
@@ -98,6 +104,7 @@ static void maintain(void *context)
     }
     access->tick(access->context, auth_review_streams(server->auth, server->rpc_server));
     save(server, &status);
+    return next_tick_ns();
 }
 
 static void prepare(struct access *access)
@@ -127,9 +134,11 @@ enum server_exit server_access_run(struct server *server, struct node *node, ser
         return server_main_run(server, node);
     }
     struct access access = {.server = server, .node = node, .tick = tick, .context = context};
-    struct ticker *ticker = NULL;
+    struct routine *routine = NULL;
     prepare(&access);
-    int error = ticker_create("access", TICK_NS, maintain, &access, &ticker);
+    const struct routine_options options = {
+        .name = "access", .run = maintain, .context = &access, .first_run_ns = next_tick_ns()};
+    int error = routine_create(&options, &routine);
     if (error != 0) {
         server_main_complain("cannot start: %s", err_text(error));
         return SERVER_EXIT_FAILURE;
@@ -140,7 +149,7 @@ enum server_exit server_access_run(struct server *server, struct node *node, ser
     rpc_set_server_check(server->rpc, auth_guard(server->auth));
     enum server_exit code = server_main_run(server, node);
     node_stop(node); /* also after a failed start, so that the hooks are no longer called */
-    ticker_destroy(ticker);
+    routine_destroy(routine);
     rpc_set_server_check(server->rpc, NULL);
     rules_exchange_destroy(access.exchange);
     return code;

@@ -6,6 +6,7 @@
 #include "server/server_data.h"
 
 #include "base/log.h"
+#include "base/vfs/file_lock.h"
 #include "base/vfs/private_directory.h"
 #include "raft/replica/storage/damage.h"
 #include "server/server_notify.h"
@@ -31,12 +32,11 @@ static bool is_usable(const char *path)
     return !denied && error == 0;
 }
 
-static enum server_exit lock(const char *dir)
+static enum server_exit lock(struct server *server)
 {
-    char path[VFS_PATH_BYTES_MAX];
-    const struct vfs *vfs = vfs_system();
-    int error = vfs_path(path, dir, "lock");
-    error = error != 0 ? error : vfs->lock(vfs->context, path);
+    const char *dir = server->settings.data;
+    int error = file_lock_take(dir, "lock", &server->data_lock);
+    server->has_data_lock = error == 0;
     if (error == ERR_BUSY) {
         server_main_complain(
             "--data=%s: in use by another process: stop it, or use another directory", dir);
@@ -105,7 +105,7 @@ enum server_exit server_data_open(struct server *server)
         return SERVER_EXIT_DISK;
     }
     private_directory_claim(dir);
-    enum server_exit code = lock(dir);
+    enum server_exit code = lock(server);
     code = code != SERVER_EXIT_OK ? code : settle_damage(server);
     server->data_aside = code == SERVER_EXIT_OK && damage_is_aside(vfs_system(), dir);
     return code;

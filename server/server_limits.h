@@ -1,5 +1,5 @@
 /* What a server process may use of its machine: memory that goes back to the system, and a bound on
- * connections and on what is read of one of them at a time. Called by server_main.c alone. */
+ * connections and on what is read of one of them at a time. */
 #ifndef RAFT_NODE_SERVER_LIMITS_H
 #define RAFT_NODE_SERVER_LIMITS_H
 

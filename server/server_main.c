@@ -1,27 +1,23 @@
-/* The bootstrap of a server process; see server_main.h. Main thread only. SIGTERM and SIGINT are
- * blocked before the first thread exists, as is SIGHUP, so that every thread inherits the mask and only
- * stop_wait below sees them: no handler, and therefore nothing that must be async-signal-safe. */
+/* The bootstrap of a server; see server_main.h. Its main thread only. Only stop_wait sees signals. */
 #include "server/server_main.h"
 
 #include "base/assert.h"
 #include "base/exposure.h"
 #include "base/flags/secrets.h"
-#include "base/interpose/server_abseil.h"
-#include "base/interpose/server_accept.h"
-#include "base/interpose/server_verify.h"
 #include "base/log.h"
 #include "base/log/log_stderr.h"
 #include "base/min_max.h"
 #include "base/rng.h"
-#include "base/rpc/tls/file_watch.h"
+#include "base/scope.h"
 #include "proto/instance_id.h"
 #include "proto/shard_hash.h"
+#include "server/host/hosted.h"
 #include "server/server_data.h"
 #include "server/server_limits.h"
 #include "server/server_notify.h"
+#include "server/server_process.h"
 #include "server/server_reload.h"
 #include "server/server_room.h"
-#include "server/tls/trust.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -479,27 +475,15 @@ bool server_main_parse(const struct server_program *program, int argc, char **ar
 
 /* ---- the process ----------------------------------------------------------------------------- */
 
-static void awaited_signals(sigset_t *set)
+/* The signal's number, or -1 after `wait_ns`. */
+static int await_signal(const struct server *server, uint64_t wait_ns)
 {
-    sigemptyset(set);
-    sigaddset(set, SIGTERM);
-    sigaddset(set, SIGINT);
-    sigaddset(set, SIGHUP);
-    sigaddset(set, SERVER_YIELD_SIGNAL);
-}
-
-static void signals_block(void)
-{
-    sigset_t set;
-    awaited_signals(&set);
-    pthread_sigmask(SIG_BLOCK, &set, NULL);
-    signal(SIGPIPE, SIG_IGN);
-}
-
-static struct timespec sooner(uint64_t a_ns, uint64_t b_ns)
-{
-    uint64_t ns = a_ns < b_ns ? a_ns : b_ns;
-    return (struct timespec){.tv_sec = (time_t)(ns / NS_PER_S), .tv_nsec = (long)(ns % NS_PER_S)};
+    if (server->hosted != NULL) {
+        return hosted_await_signal(server->hosted, wait_ns);
+    }
+    const sigset_t set = server_process_signals();
+    const struct timespec wait = {(time_t)(wait_ns / NS_PER_S), (long)(wait_ns % NS_PER_S)};
+    return sigtimedwait(&set, NULL, &wait);
 }
 
 /* The supervisor may share its terminal with this process, and sends SIGHUP only to reload. */
@@ -518,13 +502,12 @@ static int stop_wait(struct server *server, struct node *node)
         interval_ns = SERVER_TRIM_INTERVAL_S * NS_PER_S;
     }
     enum node_room room = NODE_ROOM_ENOUGH;
-    struct timespec interval = sooner(interval_ns, server_room_tend(server, node, &room));
-    sigset_t set;
+    uint64_t wait_ns = min_of(interval_ns, server_room_tend(server, node, &room));
+    bool owns_process = server->hosted == NULL;
     int number = 0;
-    awaited_signals(&set);
     /* Whoever started it in a terminal, and closes that, wants it to end. */
     bool is_service = is_supervised() || isatty(log_stderr_fd()) == 0;
-    while ((number = sigtimedwait(&set, NULL, &interval)) < 0 || (number == SIGHUP && is_service) ||
+    while ((number = await_signal(server, wait_ns)) < 0 || (number == SIGHUP && is_service) ||
            number == SERVER_YIELD_SIGNAL) {
         if (number == SERVER_YIELD_SIGNAL && is_supervised()) {
             node_yield_leadership(node, SERVER_YIELD_NS);
@@ -532,15 +515,23 @@ static int stop_wait(struct server *server, struct node *node)
         if (number == SIGHUP) {
             struct flag rows[SERVER_FLAGS_MAX];
             server_reload(server, rows, rows_fill(server, rows));
+        }
+        if (owns_process && number == SIGHUP) {
             rpc_reload_tls(server->rpc);
         }
-        server_limits_trim();
+        if (owns_process) {
+            server_limits_trim();
+        }
         server_listen_log_exposure(server);
         server_data_tend(server, node);
         server_notify_tend(&notify, node);
-        interval = sooner(interval_ns, server_room_tend(server, node, &room));
+        wait_ns = min_of(interval_ns, server_room_tend(server, node, &room));
+    }
+    if (!owns_process) {
+        return number;
     }
     server_notify_stopping();
+    sigset_t set = server_process_signals();
     if (is_supervised()) {
         sigdelset(&set, SIGHUP); /* a late reload must not cut the shutdown short */
     }
@@ -551,45 +542,26 @@ static int stop_wait(struct server *server, struct node *node)
 
 static enum server_exit rpc_open(struct server *server)
 {
-    struct server_settings *s = &server->settings;
-    struct rpc_options options = rpc_options_default();
-    options.queue_count =
-        s->rpc_threads != 0 ? (uint32_t)s->rpc_threads : server_limits_rpc_threads();
-    struct tls_texts texts = {0};
-    struct rpc_tls tls;
-    const struct rpc_tls_files files = {s->tls_ca, s->tls_certificate, s->tls_key};
+    struct server_settings settings = server->settings;
+    settings.listen = server->listen;
     enum server_exit code = SERVER_EXIT_OK;
-    if (s->tls_ca != NULL) {
-        if (tls_texts_read(&files, &texts) != 0) {
-            const char *path = texts.failed_path;
-            const char *flag = path == files.ca ? "ca" : path == files.certificate ? "cert" : "key";
-            server_main_complain("--tls-%s=%s: %s", flag, path, err_text(texts.error));
-            code = SERVER_EXIT_USAGE;
-            goto out;
-        }
-        tls = tls_texts_view(&texts);
-        options.tls = &tls;
-        options.tls_files = &files;
-        options.ca_reloaded = tls_trust_reloaded;
+    if (server->hosted != NULL) {
+        server->rpc = hosted_resources(server->hosted)->rpc;
+    } else {
+        code = server_process_open_rpc(&settings, &server->rpc);
     }
-    rpc_take_core_log();
-    server_abseil_disable_deadlock_detection();
-    server_verify_install();
-    server_accept_limit_main_port(options.tls != NULL);
-    int error = rpc_create(&options, &server->rpc);
-    if (error == 0) {
-        struct rpc_server_options server_options = rpc_server_options_default(server->listen);
-        server_options.slow_ns = s->slow_ns;
-        error = rpc_server_create(server->rpc, &server_options, &server->rpc_server);
+    if (code != SERVER_EXIT_OK) {
+        return code;
     }
+    struct rpc_server_options options = rpc_server_options_default(server->listen);
+    options.slow_ns = settings.slow_ns;
+    int error = rpc_server_create(server->rpc, &options, &server->rpc_server);
     if (error != 0) {
         server_main_complain("cannot create the RPC server for %s: %s", server->listen,
                              err_text(error));
-        code = SERVER_EXIT_FAILURE;
+        return SERVER_EXIT_FAILURE;
     }
-out:
-    tls_texts_deinit(&texts);
-    return code;
+    return SERVER_EXIT_OK;
 }
 
 /* Who may do what, from the first call on. */
@@ -647,28 +619,22 @@ static void node_options_fill(struct server *server, uint64_t group_id)
     server->node.clock = clock_system();
     server->node.vfs = vfs_system();
     server->node.seed = rng_seed_from_system();
+    if (server->hosted != NULL) {
+        server->node.shared_log = hosted_resources(server->hosted)->shared_log;
+    }
 }
 
 enum server_exit server_main_open(struct server *server, uint64_t group_id)
 {
-    enum log_level level = LOG_INFO;
-    bool known = log_level_parse(server->settings.log_level, &level);
-    ASSERT(known);
-    log_set_level(level);
-    enum log_format format = LOG_TEXT;
-    known = log_format_parse(server->settings.log_format, &format);
-    ASSERT(known);
-    log_set_format(format, NULL);
-    char context[96];
-    snprintf(context, sizeof(context), "group=%llu node=%llu", (unsigned long long)group_id,
-             (unsigned long long)server->settings.id);
-    log_set_context(context);
-    server_limits_set(server->settings.cpu_priority);
-    signals_block();
-    if (log_stderr_start() != 0) {
-        server_main_complain("cannot start logging; check the limits on threads and open files");
-        server_main_close(server);
-        return SERVER_EXIT_FAILURE;
+    if (server->hosted == NULL) {
+        char context[96];
+        snprintf(context, sizeof(context), "group=%llu node=%llu", (unsigned long long)group_id,
+                 (unsigned long long)server->settings.id);
+        log_set_context(context);
+        if (server_process_start(&server->settings) != SERVER_EXIT_OK) {
+            server_main_close(server);
+            return SERVER_EXIT_FAILURE;
+        }
     }
     server_listen_log_choice(server);
     node_options_fill(server, group_id);
@@ -740,6 +706,9 @@ enum server_exit server_main_run(struct server *server, struct node *node)
               number == SIGINT   ? "INT"
               : number == SIGHUP ? "HUP"
                                  : "TERM");
+    if (scope_has_failed(scope_current())) {
+        server->settings.stop_grace_ns = 0; /* no reply can leave */
+    }
     if (server->stopping != NULL) {
         server->stopping(server->stopping_context);
     }
@@ -758,11 +727,15 @@ void server_main_close(struct server *server)
     }
     auth_destroy(server->auth);
     server->auth = NULL;
-    if (server->rpc != NULL) {
-        rpc_destroy(server->rpc);
-        server->rpc = NULL;
-    }
     tls_transition_destroy(server->tls_transition);
     server->tls_transition = NULL;
+    if (server->rpc != NULL && server->hosted == NULL) {
+        rpc_destroy(server->rpc);
+    }
+    server->rpc = NULL;
+    if (server->has_data_lock) {
+        (void)close(server->data_lock);
+        server->has_data_lock = false;
+    }
     flag_file_deinit(&server->config);
 }

@@ -9,7 +9,10 @@
  *   server_main_run     listens, starts the node, logs "ready", waits for SIGTERM or SIGINT, stops
  *                       the node, shuts the server down
  *   (the program destroys its services, node_destroy, closes its state machine)
- *   server_main_close   destroys the server and rpc */
+ *   server_main_close   destroys the server and rpc
+ *
+ * A replica in a host (host/hosted.h) does the same on its own thread, but the host provides the
+ * signals, the log and the rpc. */
 #ifndef RAFT_NODE_SERVER_MAIN_H
 #define RAFT_NODE_SERVER_MAIN_H
 
@@ -124,6 +127,9 @@ struct server {
     uint64_t memtable_bytes; /* a group's, set before server_main_open; or 0 */
     /* damaged data waits in --data until the replica has all of its group's again */
     bool data_aside;
+    bool has_data_lock;
+    int data_lock;
+    struct hosted *hosted; /* NULL: it has the process to itself. Set it before server_main_open. */
     struct rpc *rpc;
     struct rpc_server *rpc_server;
     struct auth *auth; /* stands before the server's methods */
@@ -139,7 +145,7 @@ struct server {
  * until server_main_close. */
 bool server_main_parse(const struct server_program *program, int argc, char **argv,
                        struct server *server, enum server_exit *exit_code) MUST_USE;
-/* Before any thread exists. SERVER_EXIT_OK, or everything was said and nothing is left behind.
+/* Before any thread exists, unless it is hosted. SERVER_EXIT_OK, or everything was said and nothing is left behind.
  * `server` must stay where it is until server_main_close. */
 enum server_exit server_main_open(struct server *server, uint64_t group_id) MUST_USE;
 enum server_exit server_main_run(struct server *server, struct node *node) MUST_USE;

@@ -134,7 +134,9 @@ void server_reload(const struct server *server, const struct flag *rows, size_t 
     char **positional = mem_calloc((size_t)server->argc + 1, sizeof(*positional));
     int error = flags_parse(&set, server->argc, server->argv, positional, &positional_count,
                             message, sizeof(message));
-    self_report_clear(SELF_FAULT_SETTINGS);
+    if (server->hosted == NULL) { /* else the host has cleared it, once for all replicas */
+        self_report_clear(SELF_FAULT_SETTINGS);
+    }
     if (error != 0) {
         log_event(LOG_ERROR, "reload.refused", "why=\"%s\"", message);
         self_report_fault(SELF_FAULT_SETTINGS, "refuses its new settings; see the node's log");

@@ -1,16 +1,18 @@
-/* shardkv: one replica of one shard group. See server_main.h for what every server does. */
+/* shardkv: a replica of one shard group, alone or in a node's replica host. See server_main.h for what every server does. */
 #include "base/assert.h"
 #include "base/interpose/server_unlink.h"
 #include "base/limits/budget.h"
 #include "base/log.h"
 #include "base/rng.h"
 #include "base/rpc/openssl_exit.h"
+#include "base/scope.h"
 #include "base/threads/cpu_count.h"
 #include "client/controller/controller_client.h"
 #include "node/agent.h"
 #include "raft/replica/storage/damage.h"
 #include "server/api/api.h"
 #include "server/auth/rules_exchange.h"
+#include "server/host/host.h"
 #include "server/monitor/monitor.h"
 #include "server/recover_command.h"
 #include "server/server_access.h"
@@ -237,7 +239,6 @@ static int apply_memory(void *context, uint64_t budget_bytes, char *why, size_t 
     const struct system_memory system = system_memory_read("");
     program->memory_plan = memory_plan_make(&settings, &system);
     memory_governor_set_plan(program->governor, &program->memory_plan);
-    budget_set_limit(budget_client_memory(), program->memory_plan.client_bytes);
     log_budget(&settings, &program->memory_plan);
     return 0;
 }
@@ -549,7 +550,8 @@ static void close_all(struct program *program)
     if (program->node != NULL) {
         node_destroy(program->node);
     }
-    if (program->machine != NULL && kv_machine_settle(program->machine) != 0) {
+    if (program->machine != NULL && !scope_has_failed(scope_current()) &&
+        kv_machine_settle(program->machine) != 0) {
         log_event(LOG_WARN, "store.not_settled", "next_start=replays the log");
     }
     kv_machine_destroy(program->machine);
@@ -558,6 +560,7 @@ static void close_all(struct program *program)
     memory_governor_destroy(program->governor);
     write_buffer_close(&program->store);
     store_rocksdb_close(&program->tables);
+    store_failure_guard(NULL, NULL);
     server_main_close(&program->server);
 }
 
@@ -588,7 +591,11 @@ static enum server_exit serve(struct program *program)
 {
     const struct system_memory system = system_memory_read("");
     program->memory_plan = memory_plan_make(&program->memory, &system);
-    budget_set_limit(budget_client_memory(), program->memory_plan.client_bytes);
+    /* The RPC server's limits follow this, and the memory governor does not exist yet. */
+    if (program->server.hosted == NULL ||
+        budget_limit(budget_client_memory()) < program->memory_plan.client_bytes) {
+        budget_set_limit(budget_client_memory(), program->memory_plan.client_bytes);
+    }
     program->server.memtable_bytes = program->memory_plan.sizes.memtable_bytes;
     enum server_exit code = server_main_open(&program->server, program->group_id);
     if (code != SERVER_EXIT_OK) {
@@ -611,56 +618,46 @@ static enum server_exit serve(struct program *program)
     return code;
 }
 
-int main(int argc, char **argv)
+static enum server_exit parse_and_serve(struct program *program, int argc, char **argv,
+                                        struct hosted *hosted)
 {
-    rpc_keep_openssl_at_exit();
-    if (argc > 1 && strcmp(argv[1], "recover") == 0) {
-        return recover_main("shardkv", encode_recovered, argc - 1, argv + 1, stdin);
-    }
-    if (argc > 1 && strcmp(argv[1], "node") == 0) {
-        const struct system_memory system = system_memory_read("");
-        uint64_t half = system.machine_bytes / 2;
-        uint64_t allowed = system.cgroup_bytes / 4 * 3;
-        return agent_main(argc - 1, argv + 1, half < allowed ? half : allowed, encode_recovered);
-    }
-    static struct program program; /* not on a stack that may be small */
     const uint64_t mib = 1024 * 1024;
-    program.scrub_rate_bytes = SCRUB_RATE_DEFAULT;
-    program.scrub_every_ns = SCRUB_EVERY_DEFAULT;
+    program->scrub_rate_bytes = SCRUB_RATE_DEFAULT;
+    program->scrub_every_ns = SCRUB_EVERY_DEFAULT;
     const struct flag flags[] = {
-        {"group", FLAG_UINT, &program.group_id, 1, UINT64_MAX, true, "SHARDKV_GROUP", "N",
+        {"group", FLAG_UINT, &program->group_id, 1, UINT64_MAX, true, "SHARDKV_GROUP", "N",
          "id of the group this replica belongs to"},
-        {"controllers", FLAG_STRING, &program.controllers, 0, 0, true, "SHARDKV_CONTROLLERS",
+        {"controllers", FLAG_STRING, &program->controllers, 0, 0, true, "SHARDKV_CONTROLLERS",
          "LIST", "addresses of the shard controllers: HOST:PORT,HOST:PORT,..."},
-        {"new-group", FLAG_BOOL, &program.new_group, 0, 0, false, NULL, NULL,
+        {"new-group", FLAG_BOOL, &program->new_group, 0, 0, false, NULL, NULL,
          "declare that this group has never had data. Needed only if the group joined before its "
          "first start and the controllers' upgrade from 0.1.0 is not finalized"},
-        {"memory", FLAG_BYTES, &program.memory.budget_bytes, 0, MEMORY_BUDGET_BYTES_MAX, false,
+        {"memory", FLAG_BYTES, &program->memory.budget_bytes, 0, MEMORY_BUDGET_BYTES_MAX, false,
          "SHARDKV_MEMORY", "SIZE",
          "memory budget of this replica, at least 128MiB; 0: a quarter of the machine's memory, "
          "and at most half of the cgroup's limit; reloaded on SIGHUP"},
-        {"memtable-size", FLAG_BYTES, &program.memory.memtable_bytes, 0, 1024 * mib, false, NULL,
+        {"memtable-size", FLAG_BYTES, &program->memory.memtable_bytes, 0, 1024 * mib, false, NULL,
          "SIZE",
          "size of a memtable, which buffers writes until they are flushed to an SST file; up to "
          "two exist at once; 0: sized from --memory"},
-        {"block-cache-size", FLAG_BYTES, &program.memory.block_cache_bytes, 0, 65536 * mib, false,
+        {"block-cache-size", FLAG_BYTES, &program->memory.block_cache_bytes, 0, 65536 * mib, false,
          NULL, "SIZE",
          "memory for caching SST blocks, indexes and filters; 0: sized from --memory"},
-        {"row-cache-size", FLAG_BYTES, &program.memory.row_cache_bytes, 0, 65536 * mib, false, NULL,
+        {"row-cache-size", FLAG_BYTES, &program->memory.row_cache_bytes, 0, 65536 * mib, false, NULL,
          "SIZE",
          "memory for caching rows; if all rows fit, reads do not search SST files; 0: sized from "
          "--memory"},
-        {"watch-history-size", FLAG_BYTES, &program.memory.watch_history_bytes, 0, 65536 * mib,
+        {"watch-history-size", FLAG_BYTES, &program->memory.watch_history_bytes, 0, 65536 * mib,
          false, NULL, "SIZE",
          "memory for the log of recent key changes; used only while there are watchers; 0: sized "
          "from --memory"},
-        {"compaction-threads", FLAG_UINT, &program.compaction_threads, 0, 16, false, NULL, "N",
+        {"compaction-threads", FLAG_UINT, &program->compaction_threads, 0, 16, false, NULL, "N",
          "number of concurrent compactions, and of threads that share a large one; 0: from 1 to 4, "
          "by the cores and --memory"},
-        {"scrub-rate", FLAG_BYTES, &program.scrub_rate_bytes, 0, 65536 * mib, false, NULL, "SIZE",
+        {"scrub-rate", FLAG_BYTES, &program->scrub_rate_bytes, 0, 65536 * mib, false, NULL, "SIZE",
          "bytes per second that a scrub reads to compare this replica with the others; 0: scrub "
          "only on request"},
-        {"scrub-every", FLAG_DURATION, &program.scrub_every_ns, NS_PER_S, 8760 * 3600 * NS_PER_S,
+        {"scrub-every", FLAG_DURATION, &program->scrub_every_ns, NS_PER_S, 8760 * 3600 * NS_PER_S,
          false, NULL, "TIME", "interval between the starts of two scrubs"},
     };
     const struct server_program description = {
@@ -677,12 +674,40 @@ int main(int argc, char **argv)
         .flags = flags,
         .flag_count = sizeof(flags) / sizeof(flags[0]),
         .check = check_flags,
-        .check_context = &program,
-        .controllers = &program.controllers,
+        .check_context = program,
+        .controllers = &program->controllers,
     };
     enum server_exit code = SERVER_EXIT_OK;
-    if (!server_main_parse(&description, argc, argv, &program.server, &code)) {
-        return (int)code;
+    if (!server_main_parse(&description, argc, argv, &program->server, &code)) {
+        return code;
     }
-    return (int)serve(&program);
+    program->server.hosted = hosted;
+    return serve(program);
+}
+
+/* hosted_main_fn */
+static enum server_exit replica_main(int argc, char **argv, struct hosted *hosted)
+{
+    struct program *program = mem_calloc(1, sizeof(*program));
+    enum server_exit code = parse_and_serve(program, argc, argv, hosted);
+    free(program);
+    return code;
+}
+
+int main(int argc, char **argv)
+{
+    rpc_keep_openssl_at_exit();
+    if (argc > 1 && strcmp(argv[1], "recover") == 0) {
+        return recover_main("shardkv", encode_recovered, argc - 1, argv + 1, stdin);
+    }
+    if (argc > 1 && strcmp(argv[1], "node") == 0) {
+        const struct system_memory system = system_memory_read("");
+        uint64_t half = system.machine_bytes / 2;
+        uint64_t allowed = system.cgroup_bytes / 4 * 3;
+        return agent_main(argc - 1, argv + 1, half < allowed ? half : allowed, encode_recovered);
+    }
+    if (argc > 1 && strcmp(argv[1], "host") == 0) {
+        return (int)host_main(argc - 1, argv + 1, replica_main);
+    }
+    return (int)replica_main(argc, argv, NULL);
 }

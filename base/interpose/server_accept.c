@@ -42,8 +42,6 @@ METRIC(server_connections_refused_count, COUNTER,
        "connections over the open file limit or, without TLS, the memory budget")
 
 enum {
-    /* A quarter of RLIMIT_NOFILE is reserved for files, but no more than this. */
-    FILES_KEPT_MAX = 1024,
     FILES_MAX = 60000,
     /* The resident memory of a connection that has made small calls. */
     CONNECTION_BYTES = 22 * 1024,
@@ -57,6 +55,8 @@ enum {
 
 static _Atomic(const struct server_accept_hooks *) installed_hooks;
 static _Atomic bool main_port_uses_tls;
+/* A quarter of RLIMIT_NOFILE is reserved for files, but no more than this. */
+static _Atomic uint64_t files_kept_max = 1024;
 static struct {
     _Atomic uint16_t port; /* set last; 0: none */
     struct port_gate *gate;
@@ -65,6 +65,11 @@ static struct {
 
 void server_accept_link(void)
 {
+}
+
+void server_accept_reserve_files(uint64_t count)
+{
+    files_kept_max = count;
 }
 
 void server_accept_set_hooks(const struct server_accept_hooks *hooks)
@@ -154,7 +159,7 @@ static int files_limit(void)
         return FILES_MAX;
     }
     uint64_t kept = files.rlim_cur / 4;
-    uint64_t limit = files.rlim_cur - (kept < FILES_KEPT_MAX ? kept : FILES_KEPT_MAX);
+    uint64_t limit = files.rlim_cur - min_of(kept, files_kept_max);
     return limit < FILES_MAX ? (int)limit : (int)FILES_MAX;
 }
 

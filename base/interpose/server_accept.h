@@ -16,6 +16,9 @@ enum {
 /* Does nothing at run time. The call makes the linker take the override from the static library. */
 void server_accept_link(void);
 
+/* Keeps up to `count` descriptors free of connections, instead of 1,024. */
+void server_accept_reserve_files(uint64_t count);
+
 /* These put a gate (base/limits/port_gate.h) on a gRPC port until the process exits. Call them on the
  * main thread, before listening. Without TLS, a new connection takes a slot of its address, or is
  * pending if none is free. */

@@ -15,6 +15,7 @@
 #include "base/containers/array.h"
 #include "base/log.h"
 #include "base/metrics.h"
+#include "base/vfs/file_lock.h"
 
 #include <dirent.h>
 #include <errno.h>
@@ -313,9 +314,8 @@ static int system_exists(void *context, const char *path, bool *out)
     return 0;
 }
 
-static int system_lock(void *context, const char *path)
+static int lock_path(const char *path, int *out)
 {
-    (void)context;
     int descriptor = open_retrying(path, O_RDWR | O_CREAT);
     if (descriptor < 0) {
         return error_of("lock", path, errno);
@@ -332,7 +332,22 @@ static int system_lock(void *context, const char *path)
         }
         return error_of("lock", path, number);
     }
-    return 0; /* the descriptor stays open for the life of the process: it is the lock */
+    *out = descriptor;
+    return 0;
+}
+
+int file_lock_take(const char *dir, const char *name, int *descriptor)
+{
+    char path[VFS_PATH_BYTES_MAX];
+    int error = vfs_path(path, dir, name);
+    return error != 0 ? error : lock_path(path, descriptor);
+}
+
+static int system_lock(void *context, const char *path)
+{
+    (void)context;
+    int descriptor = -1; /* stays open for the life of the process */
+    return lock_path(path, &descriptor);
 }
 
 static int system_free_bytes(void *context, const char *path, uint64_t *out)

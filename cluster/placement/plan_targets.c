@@ -109,7 +109,7 @@ struct node_state *plan__choose_node(const struct round *round, const struct gro
 /* A superseded node has the same address, and its replicas may still be members. */
 static uint64_t used_ports(const struct topology *topology, const struct node_state *node)
 {
-    uint64_t ports = node->view->stored_ports;
+    uint64_t ports = node->view->stored_ports | UINT64_C(1) << TOPOLOGY_PORT_TRUNK;
     for (size_t i = 0; i < topology->nodes.count; i++) {
         const struct topology_node *twin = &topology->nodes.items[i];
         if (strcmp(twin->address, node->node->address) != 0) {

@@ -32,6 +32,8 @@ enum {
     TOPOLOGY_PORT_ENROLL = 1,
     TOPOLOGY_PORT_FIRST = 2,
     TOPOLOGY_PORT_END = 50, /* after the last replica's */
+    /* For the replica host's trunk. No new replica gets it, but one from 0.4 may have it. */
+    TOPOLOGY_PORT_TRUNK = TOPOLOGY_PORT_END - 1,
     TOPOLOGY_NODE_REPLICAS_MAX = TOPOLOGY_PORT_END - TOPOLOGY_PORT_FIRST,
 };
 

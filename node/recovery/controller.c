@@ -63,7 +63,7 @@ static int choose_port(struct agent *agent, struct rebuild *rebuild)
     for (size_t i = supervisor_list(agent->supervisor, replicas); i-- > 0;) {
         used |= UINT64_C(1) << replicas[i].port_offset;
     }
-    for (uint32_t port = TOPOLOGY_PORT_END; port-- > TOPOLOGY_PORT_FIRST;) {
+    for (uint32_t port = TOPOLOGY_PORT_TRUNK; port-- > TOPOLOGY_PORT_FIRST;) {
         if ((used >> port & 1) == 0) {
             rebuild->controller.port_offset = port;
             return 0;

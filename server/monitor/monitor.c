@@ -5,6 +5,7 @@
 #include "base/log.h"
 #include "base/metrics.h"
 #include "base/node/self_report.h"
+#include "server/host/hosted.h"
 #include "server/monitor/health.h"
 #include "server/monitor/http/process_metrics.h"
 #include "server/monitor/http_access.h"
@@ -100,7 +101,11 @@ static enum server_exit open_metrics(struct monitor *monitor)
                                                     : err_text(error));
         return SERVER_EXIT_ADDRESS;
     }
-    self_report_metrics_port(exporter_port(monitor->exporter));
+    if (monitor->options.server->hosted != NULL) {
+        hosted_report_metrics_port(monitor->options.server->hosted, exporter_port(monitor->exporter));
+    } else {
+        self_report_metrics_port(exporter_port(monitor->exporter));
+    }
     log_event(LOG_INFO, "metrics.ready", "listen=%s port=%u", address,
               (unsigned)exporter_port(monitor->exporter));
     return SERVER_EXIT_OK;

@@ -31,6 +31,7 @@ enum {
 struct diverted {
     int socket;
     int listener;
+    uint16_t port;
     uint64_t deadline_ns;
 };
 
@@ -40,15 +41,17 @@ struct record {
 };
 
 static struct {
-    pthread_t thread;
-    int wake; /* an eventfd */
+    /* Held while a server is added, removed or given a socket. Take it before `lock`. */
+    pthread_mutex_t servers_lock;
+    bool has_thread; /* which lasts as long as the process */
+    int wake;        /* an eventfd */
 
     pthread_mutex_t lock;
-    struct rpc_server *server;      /* NULL: stopped */
+    ARRAY(struct rpc_server *) servers;
     ARRAY(struct diverted) arrived; /* not yet taken by the thread */
     ARRAY(struct diverted) returning;
     ARRAY(struct record) records; /* by file descriptor */
-} sockets = {.lock = PTHREAD_MUTEX_INITIALIZER};
+} sockets = {.servers_lock = PTHREAD_MUTEX_INITIALIZER, .lock = PTHREAD_MUTEX_INITIALIZER};
 
 /* ---- records ---- */
 
@@ -87,16 +90,28 @@ static enum rpc_protocol peek_protocol(int socket)
     return byte == TLS_RECORD_HANDSHAKE ? RPC_PROTOCOL_TLS : RPC_PROTOCOL_PLAINTEXT;
 }
 
+/* NULL: none listens there. */
+static struct rpc_server *server_at_locked(uint16_t port)
+{
+    for (size_t i = 0; i < sockets.servers.count && port != 0; i++) {
+        if (rpc_server_port(sockets.servers.items[i]) == port) {
+            return sockets.servers.items[i];
+        }
+    }
+    return NULL;
+}
+
 static bool divert(int listener, int socket)
 {
     uint16_t port = server_accept_rpc_port(listener);
     pthread_mutex_lock(&sockets.lock);
-    bool is_rpc = sockets.server != NULL && port != 0 && port == rpc_server_port(sockets.server);
-    bool taken = is_rpc && rpc_server_accepts_plaintext(sockets.server) &&
-                 peek_protocol(socket) != RPC_PROTOCOL_TLS;
+    const struct rpc_server *server = server_at_locked(port);
+    bool is_rpc = server != NULL;
+    bool taken =
+        is_rpc && rpc_server_accepts_plaintext(server) && peek_protocol(socket) != RPC_PROTOCOL_TLS;
     if (taken) {
         uint64_t deadline_ns = clock_now_ns(clock_system()) + FIRST_BYTE_TIMEOUT_S * NS_PER_S;
-        ARRAY_PUSH(&sockets.arrived, (struct diverted){socket, listener, deadline_ns});
+        ARRAY_PUSH(&sockets.arrived, (struct diverted){socket, listener, port, deadline_ns});
         (void)eventfd_write(sockets.wake, 1);
     } else if (is_rpc) {
         record_locked(socket, RPC_PROTOCOL_TLS);
@@ -123,11 +138,14 @@ static int reclaim(int listener)
 /* ---- the thread ---- */
 
 /* takes the socket, which is readable or has timed out. */
-static void dispatch(struct rpc_server *server, struct diverted diverted)
+static void dispatch(struct diverted diverted)
 {
-    enum rpc_protocol protocol = peek_protocol(diverted.socket);
+    pthread_mutex_lock(&sockets.servers_lock);
     /* One critical section checks and records, so tls_sockets_disconnect misses no socket. */
     pthread_mutex_lock(&sockets.lock);
+    struct rpc_server *server = server_at_locked(diverted.port);
+    enum rpc_protocol protocol =
+        server != NULL ? peek_protocol(diverted.socket) : RPC_PROTOCOL_UNKNOWN;
     bool serves = protocol == RPC_PROTOCOL_PLAINTEXT && rpc_server_accepts_plaintext(server);
     if (serves) {
         record_locked(diverted.socket, protocol);
@@ -143,6 +161,7 @@ static void dispatch(struct rpc_server *server, struct diverted diverted)
     } else {
         (void)close(diverted.socket);
     }
+    pthread_mutex_unlock(&sockets.servers_lock);
 }
 
 struct waiting {
@@ -150,8 +169,7 @@ struct waiting {
     ARRAY(struct pollfd) polls;
 };
 
-/* Returns false if the thread must exit. */
-static bool take_arrivals(struct waiting *waiting)
+static void take_arrivals(struct waiting *waiting)
 {
     eventfd_t wake_count = 0;
     (void)eventfd_read(sockets.wake, &wake_count);
@@ -160,12 +178,10 @@ static bool take_arrivals(struct waiting *waiting)
         ARRAY_PUSH(&waiting->list, sockets.arrived.items[i]);
     }
     sockets.arrived.count = 0;
-    bool running = sockets.server != NULL;
     pthread_mutex_unlock(&sockets.lock);
-    return running;
 }
 
-static void poll_and_dispatch(struct rpc_server *server, struct waiting *waiting)
+static void poll_and_dispatch(struct waiting *waiting)
 {
     size_t count = waiting->list.count;
     ARRAY_RESIZE(&waiting->polls, count + 1);
@@ -180,71 +196,73 @@ static void poll_and_dispatch(struct rpc_server *server, struct waiting *waiting
     for (size_t i = 0; i < count; i++) {
         struct diverted diverted = waiting->list.items[i];
         if (polls[i].revents != 0 || now_ns >= diverted.deadline_ns) {
-            dispatch(server, diverted);
+            dispatch(diverted);
         } else {
             waiting->list.items[waiting->list.count++] = diverted;
         }
     }
 }
 
-static void *thread_main(void *server)
+static void *thread_main(void *context)
 {
-    struct waiting waiting = {0};
-    while (take_arrivals(&waiting)) {
-        poll_and_dispatch(server, &waiting);
+    (void)context;
+    static struct waiting waiting;
+    for (;;) {
+        take_arrivals(&waiting);
+        poll_and_dispatch(&waiting);
     }
-    for (size_t i = 0; i < waiting.list.count; i++) {
-        (void)close(waiting.list.items[i].socket);
-    }
-    ARRAY_DEINIT(&waiting.list);
-    ARRAY_DEINIT(&waiting.polls);
     return NULL;
 }
 
 /* ---- starting and stopping ---- */
 
-/* Returns the previous one. */
-static struct rpc_server *exchange_server(struct rpc_server *server)
-{
-    pthread_mutex_lock(&sockets.lock);
-    struct rpc_server *previous = sockets.server;
-    sockets.server = server;
-    pthread_mutex_unlock(&sockets.lock);
-    return previous;
-}
-
-int tls_sockets_start(struct rpc_server *server)
+static int start_thread(void)
 {
     static const struct server_accept_hooks hooks = {.divert = divert, .reclaim = reclaim};
     sockets.wake = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
     if (sockets.wake < 0) {
         return ERR_IO;
     }
-    exchange_server(server);
-    int error = thread_start(&sockets.thread, "tls-sockets", thread_main, server);
+    pthread_t thread;
+    int error = thread_start_shared(&thread, "tls-sockets", thread_main, NULL);
     if (error != 0) {
-        exchange_server(NULL);
         (void)close(sockets.wake);
         return error;
     }
+    (void)pthread_detach(thread);
+    sockets.has_thread = true;
     server_accept_set_hooks(&hooks);
     return 0;
 }
 
-void tls_sockets_stop(void)
+int tls_sockets_start(struct rpc_server *server)
 {
-    if (exchange_server(NULL) == NULL) {
-        return;
+    pthread_mutex_lock(&sockets.servers_lock);
+    int error = sockets.has_thread ? 0 : start_thread();
+    if (error == 0) {
+        pthread_mutex_lock(&sockets.lock);
+        ARRAY_PUSH(&sockets.servers, server);
+        pthread_mutex_unlock(&sockets.lock);
     }
-    (void)eventfd_write(sockets.wake, 1);
-    pthread_join(sockets.thread, NULL);
-    (void)close(sockets.wake);
+    pthread_mutex_unlock(&sockets.servers_lock);
+    return error;
+}
+
+void tls_sockets_stop(struct rpc_server *server)
+{
+    pthread_mutex_lock(&sockets.servers_lock);
     pthread_mutex_lock(&sockets.lock);
-    for (size_t i = 0; i < sockets.returning.count; i++) {
-        (void)close(sockets.returning.items[i].socket);
+    for (size_t i = sockets.servers.count; i-- > 0;) {
+        if (sockets.servers.items[i] == server) {
+            ARRAY_REMOVE(&sockets.servers, i);
+        }
     }
-    ARRAY_DEINIT(&sockets.arrived);
-    ARRAY_DEINIT(&sockets.returning);
-    ARRAY_DEINIT(&sockets.records);
+    for (size_t i = sockets.returning.count; i-- > 0;) {
+        if (sockets.returning.items[i].port == rpc_server_port(server)) {
+            (void)close(sockets.returning.items[i].socket);
+            ARRAY_REMOVE(&sockets.returning, i);
+        }
+    }
     pthread_mutex_unlock(&sockets.lock);
+    pthread_mutex_unlock(&sockets.servers_lock);
 }

@@ -30,6 +30,7 @@ struct tls_transition {
 
     /* Only the thread uses these while it runs. */
     struct tls_policy policy;
+    bool allows_plaintext; /* the process accepts it while any of its replicas does */
     char *plaintext_server; /* found by the last survey, or NULL */
 
     pthread_mutex_t lock;
@@ -219,17 +220,30 @@ static bool authorization_is_on(const struct server *server)
 static void become_optional(struct tls_transition *transition, const char *reason)
 {
     transition->policy.state = TLS_STATE_OPTIONAL;
-    rpc_plaintext_allow(transition->server->rpc);
+    if (!transition->allows_plaintext) {
+        rpc_plaintext_allow(transition->server->rpc);
+    }
+    transition->allows_plaintext = true;
     log_event(LOG_WARN, "tls.optional", "reason=\"%s\" text=\"%s\"", reason,
               "clients without a certificate have full access");
+}
+
+/* Returns the number of connections that it has closed. */
+static size_t forbid_plaintext(struct tls_transition *transition)
+{
+    if (!transition->allows_plaintext) {
+        return 0;
+    }
+    transition->allows_plaintext = false;
+    rpc_plaintext_forbid(transition->server->rpc);
+    return tls_sockets_disconnect(RPC_PROTOCOL_PLAINTEXT);
 }
 
 static void become_required(struct tls_transition *transition, const char *reason)
 {
     transition->policy.state = TLS_STATE_REQUIRED;
     marker_remove(transition->server->settings.data);
-    rpc_plaintext_forbid(transition->server->rpc);
-    size_t count = tls_sockets_disconnect(RPC_PROTOCOL_PLAINTEXT);
+    size_t count = forbid_plaintext(transition);
     log_event(LOG_INFO, "tls.required", "reason=\"%s\" connections_closed=%zu", reason, count);
 }
 
@@ -323,7 +337,7 @@ void tls_transition_stop(struct tls_transition *transition)
         pthread_join(transition->thread, NULL);
         transition->has_thread = false;
     }
-    tls_sockets_stop();
+    tls_sockets_stop(transition->server->rpc_server);
 }
 
 void tls_transition_destroy(struct tls_transition *transition)
@@ -331,6 +345,7 @@ void tls_transition_destroy(struct tls_transition *transition)
     if (transition == NULL) {
         return;
     }
+    (void)forbid_plaintext(transition);
     addresses_deinit(&transition->replicas);
     free(transition->plaintext_server);
     pthread_mutex_destroy(&transition->lock);

@@ -14,6 +14,7 @@
 #include "server/auth/auth.h"
 #include "base/assert.h"
 #include "base/log.h"
+#include "base/rpc/bundle/bundle.h"
 #include "proto/methods.h"
 
 #include <stdatomic.h>
@@ -628,5 +629,9 @@ int service__add_batch(struct kv_service *service, struct rpc_server *server)
         .closed = stream_closed,
         .finished = stream_finished,
     };
-    return rpc_server_add_stream(server, METHOD_KV_BATCH, &events, service);
+    int error = rpc_server_add_stream(server, METHOD_KV_BATCH, &events, service);
+    if (error == 0) {
+        rpc_server_allow_bundles(server, METHOD_KV_BATCH);
+    }
+    return error;
 }

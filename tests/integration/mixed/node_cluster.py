@@ -212,7 +212,7 @@ class NodeCluster(Cluster):
 
     @contextlib.contextmanager
     def crashing(self, group: int) -> Iterator[None]:
-        """Freezes all replicas of a group, and kills them afterward. Their nodes restart them."""
+        """Freezes the processes of a group's replicas, and kills them afterward. Their nodes restart them."""
         replicas = {machine: pid for machine in self.servers() if (pid := machine.replicas().get(group))}
         for pid in replicas.values():
             os.kill(pid, signal.SIGSTOP)
@@ -221,7 +221,7 @@ class NodeCluster(Cluster):
         finally:
             self.history_dropped_at = time.monotonic()
             for machine, pid in replicas.items():
-                machine.expected_exits[group] += 1
+                machine.expected_exits.update(other for other, process in machine.replicas().items() if process == pid)
                 os.kill(pid, signal.SIGKILL)
 
     def destroy(self, machine: Machine) -> None:

@@ -111,7 +111,7 @@ class Budget(NodesTest):
         self.start(with_metrics=True)
         kv, keys = self.connect("heavy", self.nodes[1].controller_address), [b"k/%d" % i for i in range(2000)]
         kv("Put", key=keys[0])
-        replicas = self.nodes[1].data_replica_pids()
+        replicas = [self.nodes[1].host_pid()]
         for pid in replicas:
             os.kill(pid, signal.SIGSTOP)
         calls = [kv.start("Get", key=keys[0]), kv.start("Put", key=keys[0]), kv.start("SnapshotRead", keys=keys[:10]),

@@ -129,7 +129,7 @@ class SupportBundle(NodesTest):
             node.process = subprocess.Popen(node.command(), stderr=writer, env=cluster.environment)
             cluster.ctl_flags = [f"--controllers={node.address}"]
             self.put_rows(cluster, node.address)
-            self.assertIn("raft.role", self.collect(cluster)[0][f"{directory(node)}/1-2.log"])
+            self.assertIn("raft.role", self.collect(cluster)[0][f"{directory(node)}/replicas.log"])
             with grpc.insecure_channel(node.address, OPTIONS) as channel:
                 body = b'{"file": "../node.json"}'
                 self.assertIn(b"no such file", channel.unary_unary(DIAGNOSTICS)(bytes([18, len(body)]) + body, timeout=60))

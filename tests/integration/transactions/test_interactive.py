@@ -314,7 +314,7 @@ class Stress(Case):
 
     def test_outcome_is_learned_after_the_timeout(self):
         self.db.put(self.a, "0")
-        replicas = [pid for number in (1, 2, 3) for pid in cluster[number].data_replica_pids()]
+        replicas = [cluster[number].host_pid() for number in (1, 2, 3)]
         wake = threading.Timer(1, lambda: [os.kill(pid, signal.SIGCONT) for pid in replicas])
 
         def function(tx):

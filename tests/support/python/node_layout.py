@@ -91,16 +91,24 @@ class NodeLayout:
         return [self.process.pid, *self._children()]
 
     def replicas(self) -> dict[int, int]:
-        """The process of each group that runs here, to measure it or to notice its restart."""
-        return {group_of(Path(word)): pid for pid, words in self._children().items()
-                for word in words if word.startswith(f"--data={self.replicas_dir}/")}
+        """The process of each group that runs here, to measure it or to notice its restart. The data replicas share one."""
+        found = {}
+        for pid in self._children():
+            with contextlib.suppress(OSError):
+                for descriptor in Path(f"/proc/{pid}/fd").iterdir():
+                    with contextlib.suppress(OSError):
+                        path = descriptor.readlink()
+                        if path.name == "lock" and path.parent.parent == self.replicas_dir.resolve():
+                            found[group_of(path.parent)] = pid
+        return found
 
     def signal_replica(self, group: int, number: signal.Signals) -> None:
-        """Freezes, resumes or kills one group's replica. The node restarts one that was killed."""
+        """Freezes, resumes or kills the process of one group's replica. The node restarts one that was killed."""
         os.kill(self.replicas()[group], number)
 
-    def data_replica_pids(self) -> list[int]:
-        return [pid for group, pid in self.replicas().items() if group != CONTROLLERS]
+    def host_pid(self) -> int | None:
+        """Of the process that runs the data replicas."""
+        return next((pid for pid, words in self._children().items() if words[1:2] == ["host"]), None)
 
     def gateway_pid(self, program: str) -> int | None:
         """`program` is shardkv-redis or shardkv-etcd."""
@@ -114,8 +122,10 @@ class NodeLayout:
         assert self.process is not None
         found = {}
         for pid, words in self._children().items():
-            config = next(Path(word.removeprefix("--config=")) for word in words if word.startswith("--config="))
-            found[pid] = (config.stem, int(re.findall(r"^memory = (\d+)", config.read_text(), re.MULTILINE)[0]))
+            configs = [Path(word.removeprefix("--config=")) for word in words if word.startswith("--config=")]
+            name = configs[0].stem if configs else "replicas"
+            configs = configs or [path for path in self.replicas_dir.glob("*.conf") if group_of(path) != CONTROLLERS]
+            found[pid] = (name, sum(int(re.findall(r"^memory = (\d+)", path.read_text(), re.MULTILINE)[0]) for path in configs))
         return found | {self.process.pid: ("node", total_bytes - sum(size for _, size in found.values()))}
 
     def kill(self) -> None:
@@ -153,6 +163,10 @@ class NodeLayout:
     @property
     def replicas_dir(self) -> Path:
         return self.data / "replicas"
+
+    @property
+    def shared_log_dir(self) -> Path:
+        return self.data / "shared-log"
 
     def state(self) -> dict[str, Any]:
         return json.loads(self.state_file.read_text())["node"]

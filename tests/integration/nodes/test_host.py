@@ -1,0 +1,105 @@
+"""The process that runs all data replicas of a node: what they share, and what they survive alone."""
+from __future__ import annotations
+
+import re
+import signal
+
+from fixture import NodesTest, main
+
+# isort: split
+from nodes import Machine, Nodes, wait_for
+from servers import read_metrics
+
+METRICS = 7399
+GROUPS = (1, 2, 3)
+
+
+def create(cluster: Nodes) -> list[Machine]:
+    machines = [cluster[number] for number in (1, 2, 3)]
+    for machine in machines:
+        machine.flags = [f"--join={cluster.join}", f"--token={cluster.token}", f"--metrics={machine.host}:{METRICS}"]
+    cluster.create(3, "--shards=12")
+    return machines
+
+
+def metric(machine: Machine, name: str, group: int) -> float:
+    text = read_metrics(f"{machine.host}:{METRICS}", timeout=30)
+    return sum(map(float, re.findall(rf'^shardkv_{name}{{[^}}]*group="{group}"[^}}]*}} (\S+)', text, re.MULTILINE)))
+
+
+def exits(machine: Machine) -> list[tuple[int, int]]:
+    """The group and the exit code of each replica that has stopped by itself."""
+    found = re.findall(r"node\.replica_exited group=(\d+) replica=\d+ exit_code=(\d+)", machine.log.read_text())
+    return sorted((int(group), int(code)) for group, code in found)
+
+
+class Host(NodesTest):
+    def test_CorruptReplicaStopsAlone(self):
+        with self.cluster() as cluster:
+            create(cluster)
+            self.put_rows(cluster)
+            cluster.ctl("compact")
+            machine = cluster.holders(1)[0]
+            host = machine.host_pid()
+            self.assertEqual({machine.replicas()[group] for group in GROUPS}, {host})
+            tables = list(machine.replica_dir(1).glob("state/*.sst"))
+            self.assertTrue(tables)
+            with cluster.load():
+                for path in tables:
+                    with path.open("r+b") as table:
+                        table.write(b"corrupt!" * 8)
+                cluster.ctl("scrub")
+                wait_for(lambda: machine.logged("group=1 ", "data.healed"), "the replica has fetched a copy")
+                cluster.settle(3)
+            self.assertEqual(exits(machine), [(1, 6)])
+            self.assertEqual(machine.host_pid(), host)
+            self.assert_rows(cluster)
+            cluster.ctl("scrub", "--wait", "--timeout=2m")
+
+    def test_SharedLogRestoresLostPages(self):
+        """A power failure of all machines loses everything that the replicas' own logs have not synced."""
+        with self.cluster() as cluster:
+            machines = create(cluster)
+            rows = {f"row/{number}": f"{number:0100}" for number in range(300)}
+            with cluster.connect() as db:
+                def shares() -> bool:
+                    db.put_many(dict.fromkeys(rows, "old"))
+                    return all(metric(machine, "shared_log_record_total", 1) > 30 and metric(machine, "rpc_bundle_sent_total", 1) > 0
+                               for machine in machines)
+                wait_for(shares, "all hosts share syncs and send bundles")
+                before = {path: path.read_bytes() for machine in machines for group in GROUPS
+                          for path in machine.replica_dir(group).glob("wal/*.wal")}
+                for key, value in rows.items():
+                    db.put(key, value)
+            for machine in machines:
+                machine.signal_replica(1, signal.SIGSTOP)
+            for machine in machines:
+                machine.kill()
+            self.assertTrue(any(path.read_bytes() != content for path, content in before.items()))
+            for path, content in before.items():
+                path.write_bytes(content)
+            for machine in machines:
+                machine.start()
+            cluster.settle(3)
+            with cluster.connect() as db:
+                self.assertEqual([str(row) for row in db.get_many(rows)], list(rows.values()))
+            for machine in machines:
+                self.assertEqual(exits(machine), [])
+                self.assertEqual(machine.stop(), 0)
+                self.assertFalse(machine.shared_log_dir.exists(), "a stopped node's replicas are self-contained")
+
+    def test_KilledHostRestarts(self):
+        with self.cluster() as cluster:
+            machines = create(cluster)
+            with cluster.load():
+                for machine in machines:
+                    host = machine.host_pid()
+                    machine.signal_replica(1, signal.SIGKILL)
+                    wait_for(lambda machine=machine, host=host: all(machine.replicas().get(group, host) != host for group in GROUPS),
+                             "the node restarts its replicas")
+                    cluster.settle(3)
+                    self.assertEqual(exits(machine), [(group, 128 + signal.SIGKILL) for group in GROUPS])
+
+
+if __name__ == "__main__":
+    main()
