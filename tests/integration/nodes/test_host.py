@@ -64,7 +64,7 @@ class Host(NodesTest):
             with cluster.connect() as db:
                 def shares() -> bool:
                     db.put_many(dict.fromkeys(rows, "old"))
-                    return all(metric(machine, "shared_log_record_total", 1) > 30 and metric(machine, "rpc_bundle_sent_total", 1) > 0
+                    return all(metric(machine, "shared_log_record_total", 1) > 30 and metric(machine, "rpc_bundles_sent_total", 1) > 0
                                for machine in machines)
                 wait_for(shares, "all hosts share syncs and send bundles")
                 before = {path: path.read_bytes() for machine in machines for group in GROUPS

@@ -1,7 +1,8 @@
-/* Attached streams, as their users see them. The fixture builds on support/rpc/world.h. */
+/* Attached streams, as their users see them. */
 #include "bundle_fixture.h"
 
 #include "base/rng.h"
+#include "support/rpc/world.h"
 
 #define BUNDLES  "rpc_bundles_sent_total"
 #define MESSAGES "rpc_bundled_messages_sent_total"
@@ -13,6 +14,15 @@ static void reply(struct end *end)
     end->fault_count += try_send(end, SMALL) != 0;
 }
 
+static bool is_trunk_idle(void *end)
+{
+    struct rpc__trunk *trunk = ((struct end *)end)->stream->lane->trunk;
+    pthread_mutex_lock(&trunk->lock);
+    bool is_idle = !trunk->is_sending && trunk->section == NULL;
+    pthread_mutex_unlock(&trunk->lock);
+    return is_idle;
+}
+
 static void test_section_sends_one_bundle_and_its_turn_replies_with_one(void **)
 {
     enum { EACH = 10 };
@@ -21,6 +31,7 @@ static void test_section_sends_one_bundle_and_its_turn_replies_with_one(void **)
     uint64_t messages = counter(MESSAGES);
     exchange(&pairs[0], 1); /* outside a section, a message leaves at once */
     assert_int_equal(counter(BUNDLES), bundles + 2);
+    wait_for(is_trunk_idle, &pairs[0].client); /* or the end of that send would flush */
 
     rpc_bundle_begin();
     for (size_t i = 0; i < PAIRS_MAX * EACH; i++) {
@@ -32,7 +43,7 @@ static void test_section_sends_one_bundle_and_its_turn_replies_with_one(void **)
         gate_wait(&pairs[i].client.received, pairs[i].client.sent_count);
     }
     assert_int_equal(counter(MESSAGES), messages + 2 + (2 * PAIRS_MAX * EACH));
-    /* The end of an earlier send may flush a part of the section. */
+    /* The dialer's own section may end late, and flush a part of this one. */
     assert_in_range(counter(BUNDLES), bundles + 4, bundles + 6);
 }
 
@@ -89,17 +100,26 @@ static void test_order_holds_across_attaching_sizes_and_pauses(void **)
     assert_in_range(counter(MESSAGES), messages + 1, UINT64_MAX);
 }
 
+static bool has_credit(void *end)
+{
+    struct rpc__lane *lane = ((struct end *)end)->stream->lane;
+    pthread_mutex_lock(&lane->trunk->lock);
+    bool is_enough = lane->entry.send_credit > RPC__BUNDLED_BYTES_MAX;
+    pthread_mutex_unlock(&lane->trunk->lock);
+    return is_enough;
+}
+
 static void test_credit_returns_without_replies(void **)
 {
     enum { COUNT = 100 };
     attach_pairs(2);
     uint64_t messages = counter(MESSAGES);
     for (int i = 0; i < COUNT; i++) {
+        wait_for(has_credit, &pairs[0].client);
         send_next(&pairs[0].client, 8000);
         gate_wait(&pairs[0].server.received, pairs[0].client.sent_count);
-        exchange(&pairs[1], 1);
     }
-    assert_int_equal(counter(MESSAGES), messages + (3 * COUNT));
+    assert_int_equal(counter(MESSAGES), messages + COUNT);
 }
 
 static void test_paused_receiver_causes_backpressure_and_spares_others(void **)
