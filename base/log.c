@@ -14,7 +14,7 @@
 #include "base/log/log_format.h"
 #include "base/log/log_ring.h"
 #include "base/log/log_stderr.h"
-#include "base/scope.h"
+#include "base/threads/scope.h"
 
 #include <errno.h>
 #include <inttypes.h>

@@ -5,7 +5,7 @@
 
 #include "base/assert.h"
 #include "base/clock.h"
-#include "base/scope.h"
+#include "base/threads/scope.h"
 
 #include <inttypes.h>
 #include <stdio.h>

@@ -2,7 +2,7 @@
  * exposition format. Updating is one or two relaxed atomics; no lock, no allocation. The table
  * of names is fixed when the process starts; a name defined twice stops it there.
  *
- * A scope (base/scope.h) has values of its own. Reading in a scope adds the process's values to them.
+ * A scope (base/threads/scope.h) has values of its own. Reading in a scope adds the process's values to them.
  *
  * What has labels, or is only worked out when somebody asks, is told by its owner with
  * metrics_head and the functions behind it. */

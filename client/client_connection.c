@@ -50,7 +50,12 @@ static bool batch_answered(void *context, struct rpc_stream *stream, struct byte
         rpc_stream_cancel(stream);
         return true;
     }
+    uint64_t trunk_id = rpc_stream_trunk_id(stream);
     pthread_mutex_lock(&client->mutex);
+    if (trunk_id != connection->trunk_id) {
+        connection->trunk_id = trunk_id;
+        router_set_carrier(client->router, connection->id, trunk_id);
+    }
     if (!router_reply(client->router, connection->id, message, owner,
                       clock_now_ns(client->clock))) {
         /* With the mutex: whoever takes the next batch sends it after this. */
@@ -122,6 +127,7 @@ struct rpc_stream *client__connection_stream(struct skv_client *client,
         connection = mem_calloc(1, sizeof(*connection));
         connection->client = client;
         connection->id = batch->connection;
+        connection->trunk_id = UINT64_MAX;
         if (rpc_channel_create(client->rpc, batch->address, &connection->channel) != 0) {
             free(connection);
             return NULL;

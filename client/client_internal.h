@@ -31,6 +31,7 @@ struct connection {
     struct skv_client *client;
     uint64_t id; /* the router's */
     uint64_t used_ns;
+    uint64_t trunk_id; /* that the router knows; UINT64_MAX: it has not been told */
     struct rpc_channel *channel;
     struct rpc_stream *stream;
 };
@@ -78,7 +79,7 @@ struct skv_client {
     uint32_t large_txn_count; /* running; each also counts as undelivered */
     uint32_t room_waiters;
     uint32_t map_waiters;  /* in client__await_map */
-    uint32_t users_inside; /* threads sending what they started */
+    uint32_t users_inside; /* threads sending what they started, or about to pump */
     bool querying;
     bool query_starting;
     bool closing;

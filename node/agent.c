@@ -153,6 +153,7 @@ static bool open_rpc(struct agent *agent)
     }
     const struct rpc_tls tls = tls_texts_view(&texts);
     options.queue_count = server_limits_rpc_threads();
+    options.grows = true;
     if (agent->tls.ca != NULL) {
         options.tls = &tls;
         options.tls_files = &agent->tls;

@@ -22,8 +22,10 @@
 #include "base/threads/cpu_count.h"
 #include "base/interpose/server_accept.h"
 #include "base/interpose/server_reads.h"
+#include "base/interpose/server_writes.h"
 #include "base/limits/port_gate.h"
 #include "base/min_max.h"
+#include "base/rpc/bundle/bundle.h"
 #include "base/rpc/limits/intake.h"
 
 #include <errno.h>
@@ -98,6 +100,7 @@ void server_limits_set(uint64_t priority)
 {
     go_before_others(-(int)priority);
     server_accept_link();
+    server_writes_delay_updates(rpc_bundle_is_reading_on);
     server_reads_take_turns();
     server_reads_observe(rpc_intake_note_read);
     server_reads_gate(rpc_intake_check_read);

@@ -8,7 +8,7 @@
 #include "base/log/log_stderr.h"
 #include "base/min_max.h"
 #include "base/rng.h"
-#include "base/scope.h"
+#include "base/threads/scope.h"
 #include "proto/instance_id.h"
 #include "proto/shard_hash.h"
 #include "server/host/hosted.h"
@@ -253,7 +253,8 @@ static void flags_fill(struct server_settings *s, struct flag_file *config,
          "after an upgrade, keep the data readable by the previous version until `shardctl "
          "upgrade finish`"},
         {"rpc-threads", FLAG_UINT, &s->rpc_threads, 0, 16, false, NULL, "N",
-         "number of threads that serve calls; 0 uses one for every 4 CPUs, from 1 to 4"},
+         "number of threads that serve calls; 0 adds them as the load requires, up to one for every "
+         "4 CPUs and at most 4"},
         {"mailbox-size", FLAG_BYTES, &s->mailbox_bytes, mib, 16384 * mib, false, NULL, "SIZE",
          "size limit of the queue of commands and Raft messages; when it is full, commands fail as "
          "busy"},

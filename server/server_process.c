@@ -48,6 +48,7 @@ enum server_exit server_process_open_rpc(const struct server_settings *settings,
     struct rpc_options options = rpc_options_default();
     options.queue_count =
         settings->rpc_threads != 0 ? (uint32_t)settings->rpc_threads : server_limits_rpc_threads();
+    options.grows = settings->rpc_threads == 0;
     struct tls_texts texts = {};
     const struct rpc_tls_files files = {settings->tls_ca, settings->tls_certificate,
                                         settings->tls_key};

@@ -5,7 +5,7 @@
 #include "base/log.h"
 #include "base/rng.h"
 #include "base/rpc/openssl_exit.h"
-#include "base/scope.h"
+#include "base/threads/scope.h"
 #include "base/threads/cpu_count.h"
 #include "client/controller/controller_client.h"
 #include "node/agent.h"

@@ -1,12 +1,13 @@
 /* See server_writes.h. gRPC does not expose a call's socket, so this overrides sendmsg.
  *
  * It adds MSG_MORE while the KeyValue service answers a burst of calls. gRPC's own buffer hint
- * does not apply to a status. */
+ * does not apply to a status. It does the same for a window update that may wait. */
 #include "base/interpose/server_writes.h"
 
 #include <netinet/in.h>
 #include <netinet/tcp.h>
 #include <stddef.h>
+#include <stdint.h>
 #include <sys/socket.h>
 #include <sys/syscall.h>
 #include <unistd.h>
@@ -19,6 +20,32 @@ static _Thread_local struct {
     int sockets[SOCKETS_MAX];
     bool held[SOCKETS_MAX];
 } burst;
+
+enum { WINDOW_UPDATE_BYTES = 13, TLS_RECORD_OVERHEAD_BYTES = 22 };
+
+static bool (*update_may_wait)(void);
+
+void server_writes_delay_updates(bool (*may_wait)(void))
+{
+    update_may_wait = may_wait;
+}
+
+static bool is_idle_update(const struct msghdr *message)
+{
+    if (update_may_wait == NULL || !update_may_wait()) {
+        return false;
+    }
+    size_t size = 0;
+    for (size_t i = 0; i < message->msg_iovlen; i++) {
+        size += message->msg_iov[i].iov_len;
+    }
+    /* A short HTTP/2 frame begins with a zero byte, and a TLS record does not. */
+    if (size > TLS_RECORD_OVERHEAD_BYTES && *(const uint8_t *)message->msg_iov[0].iov_base != 0) {
+        size -= TLS_RECORD_OVERHEAD_BYTES;
+    }
+    /* For the stream, and perhaps for the connection. */
+    return size == WINDOW_UPDATE_BYTES || size == 2 * WINDOW_UPDATE_BYTES;
+}
 
 void server_writes_coalesce(bool on)
 {
@@ -56,5 +83,6 @@ static bool hold_back(int fd)
 __attribute__((visibility("default"))) ssize_t sendmsg(int fd, const struct msghdr *message,
                                                        int flags)
 {
-    return syscall(SYS_sendmsg, fd, message, burst.on && hold_back(fd) ? flags | MSG_MORE : flags);
+    bool waits = is_idle_update(message) || (burst.on && hold_back(fd));
+    return syscall(SYS_sendmsg, fd, message, waits ? flags | MSG_MORE : flags);
 }

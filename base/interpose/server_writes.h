@@ -10,4 +10,9 @@
 void server_writes_coalesce(bool on);
 void server_writes_flush(void);
 
+/* Before any thread exists. While `may_wait` returns true on the writing thread, a lone HTTP/2 window
+ * update stays in the kernel until the socket's next write, or for 200 ms. gRPC sends one after each
+ * message of a stream, which costs the peer as much as the message. */
+void server_writes_delay_updates(bool (*may_wait)(void));
+
 #endif

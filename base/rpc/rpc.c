@@ -35,7 +35,7 @@ bool rpc__cancel_if_failed(grpc_call *call, const struct scope *scope)
 struct rpc__queue *rpc__queue_pick(struct rpc *rpc)
 {
     uint32_t number = atomic_fetch_add_explicit(&rpc->queue_next, 1, memory_order_relaxed);
-    return &rpc->queues[number % rpc->queue_count];
+    return &rpc->queues[number % rpc->active_count];
 }
 
 bool rpc__on_own_thread(const struct rpc *rpc)
@@ -192,7 +192,8 @@ static grpc_event next_event(struct rpc__queue *queue)
 static void *queue_main(void *argument)
 {
     struct rpc__queue *queue = argument;
-    rpc__read_ahead_join(queue->rpc, queue->rpc->queue_count);
+    rpc__queue_await_use(queue);
+    rpc__read_ahead_join(queue->rpc, &queue->rpc->active_count);
     bool open = true;
     while (open) {
         grpc_event event = next_event(queue);
@@ -212,6 +213,7 @@ static void *queue_main(void *argument)
         rpc_bundle_end();
         read_on(queue);
         (void)start_answers(queue, false);
+        rpc__queue_note_turn(queue);
     }
     rpc__read_ahead_report(RPC__QUEUE_IDLE);
     return NULL;
@@ -267,6 +269,8 @@ int rpc_create(const struct rpc_options *options, struct rpc **out)
     rpc->dialer = rpc__dialer_create(rpc);
     rpc->trunk_idle_ns = 3 * NS_PER_S;
     rpc->queue_count = options->queue_count;
+    rpc->active_count = options->grows ? 1 : options->queue_count;
+    pthread_cond_init(&rpc->grown, NULL);
     for (uint32_t i = 0; i < rpc->queue_count; i++) {
         struct rpc__queue *queue = &rpc->queues[i];
         queue->rpc = rpc;
@@ -302,6 +306,7 @@ void rpc_destroy(struct rpc *rpc)
     if (rpc->closer != NULL) {
         rpc__closer_destroy(rpc->closer);
     }
+    rpc__queues_use_all(rpc);
     for (uint32_t i = 0; i < rpc->queue_count; i++) {
         grpc_completion_queue_shutdown(rpc->queues[i].queue);
     }
@@ -320,6 +325,7 @@ void rpc_destroy(struct rpc *rpc)
         free(check);
     }
     if (rpc->base == NULL) {
+        pthread_cond_destroy(&rpc->grown);
         rpc__dialer_destroy(rpc->dialer);
         rpc__listener_destroy(rpc->listener);
         rpc__timers_destroy(rpc->timers);

@@ -44,6 +44,7 @@ struct rpc_tls_files {
 
 struct rpc_options {
     uint32_t queue_count;      /* completion queues, one thread each; 1..16, default 1 */
+    bool grows;                /* it uses one queue at first, and the others as the load requires */
     const struct rpc_tls *tls; /* NULL: plaintext. Copied. */
     /* Where these texts were read, or NULL. Copied. They are read again every `tls_look_ns`
      * (default 10 s), and what is new is used for new connections, in both directions. What cannot

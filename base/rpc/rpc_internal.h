@@ -9,7 +9,7 @@
  * all its callbacks, run one after the other. Fields marked (queue thread) need no lock for that
  * reason. A stream with a lane (bundle/lane.h) also delivers on other threads, one at a time.
  *
- * Scopes (base/scope.h). A server, call, stream or timer belongs to the scope that created it, and
+ * Scopes (base/threads/scope.h). A server, call, stream or timer belongs to the scope that created it, and
  * its callbacks run there. Once that scope has failed, a call is cancelled instead of sending.
  *
  * Locks, outermost first: channel, then stream, then server. None is held while a callback runs. */
@@ -27,7 +27,7 @@
 #include "base/rpc/plaintext.h"
 #include "base/rpc/rpc.h"
 #include "base/rpc/service.h"
-#include "base/scope.h"
+#include "base/threads/scope.h"
 #include <grpc/grpc.h>
 #include <grpc/grpc_security.h>
 #include <grpc/support/alloc.h>
@@ -107,7 +107,17 @@ struct rpc__queue {
     bool reads_wait;
     struct rpc_stream *waiting[RPC__TAGS_A_TURN];
     uint32_t waiting_count;
+    /* Queue thread, for queue_growth.c. */
+    uint32_t turn_count;
+    uint64_t window_ns;
+    uint64_t window_cpu_ns;
 };
+
+/* queue_growth.c */
+void rpc__queue_await_use(const struct rpc__queue *queue);
+void rpc__queue_note_turn(struct rpc__queue *queue);
+void rpc__queues_use_all(struct rpc *rpc);
+void rpc__count_client_stream(struct rpc *rpc, int change);
 
 /* Arms the tag and starts the batch. A refusal by the core is a bug of this room. */
 void rpc__batch(grpc_call *call, const grpc_op *ops, size_t count, struct rpc__tag *tag,
@@ -141,6 +151,9 @@ struct rpc__server_check {
 struct rpc {
     struct rpc__queue queues[RPC_QUEUES_MAX];
     uint32_t queue_count;
+    _Atomic uint32_t active_count; /* the first so many queues are in use; it only rises */
+    pthread_cond_t grown;
+    atomic_int client_stream_count; /* of all servers */
     _Atomic uint32_t queue_next;
     uint64_t keepalive_ns;
     struct rpc__tls *tls; /* NULL: plaintext */
@@ -392,6 +405,7 @@ struct rpc_server {
     uint32_t method_count;
     bool registered;
     bool started;
+    _Atomic uint32_t posted_count; /* of the queues that have its slots */
     _Atomic uint16_t port;   /* 0 until it listens */
     uint32_t tls_generation; /* of the certificates that the core has; only its callback's */
     struct rpc_guard *guard; /* or NULL */

@@ -276,35 +276,41 @@ static void slot_post(struct rpc_server *server, struct rpc__method *method,
     }
 }
 
+static void slots_post(struct rpc_server *server, struct rpc__queue *queue)
+{
+    uint32_t at_rest = (uint32_t)min_of(server->options.slots_per_method, SLOTS_AT_REST);
+    for (uint32_t m = 0; m < server->method_count; m++) {
+        atomic_fetch_add(&server->methods[m].slot_count, at_rest);
+        for (uint32_t i = 0; i < at_rest; i++) {
+            slot_post(server, &server->methods[m], queue);
+        }
+    }
+    for (uint32_t i = 0; i < RPC_UNKNOWN_SLOTS; i++) {
+        rpc__unknown_post(server, queue);
+    }
+}
+
+/* For the queues that have come into use since the last call. */
+static void slots_post_to_new_queues(struct rpc_server *server)
+{
+    uint32_t count = server->posted_count;
+    while (count < server->rpc->active_count) {
+        if (atomic_compare_exchange_strong(&server->posted_count, &count, count + 1)) {
+            slots_post(server, &server->rpc->queues[count++]);
+        }
+    }
+}
+
 void rpc__slot_renew(struct rpc_server *server, struct rpc__method *method,
                      struct rpc__queue *queue)
 {
     slot_post(server, method, queue);
-    uint32_t slots_max = server->options.slots_per_method * server->rpc->queue_count;
+    slots_post_to_new_queues(server);
+    uint32_t slots_max = server->options.slots_per_method * server->posted_count;
     uint32_t count = atomic_load_explicit(&method->slot_count, memory_order_relaxed);
     if (count < slots_max &&
         atomic_compare_exchange_strong(&method->slot_count, &count, count + 1)) {
         slot_post(server, method, queue);
-    }
-}
-
-static void slots_post(struct rpc_server *server)
-{
-    uint32_t slots_max = server->options.slots_per_method;
-    uint32_t at_rest = slots_max < SLOTS_AT_REST ? slots_max : SLOTS_AT_REST;
-    for (uint32_t m = 0; m < server->method_count; m++) {
-        atomic_store(&server->methods[m].slot_count, at_rest * server->rpc->queue_count);
-    }
-    for (uint32_t q = 0; q < server->rpc->queue_count; q++) {
-        struct rpc__queue *queue = &server->rpc->queues[q];
-        for (uint32_t m = 0; m < server->method_count; m++) {
-            for (uint32_t i = 0; i < at_rest; i++) {
-                slot_post(server, &server->methods[m], queue);
-            }
-        }
-        for (uint32_t i = 0; i < RPC_UNKNOWN_SLOTS; i++) {
-            rpc__unknown_post(server, queue);
-        }
     }
 }
 
@@ -330,7 +336,7 @@ int rpc_server_start(struct rpc_server *server)
     server->port = (uint16_t)port;
     server->started = true;
     grpc_server_start(server->server);
-    slots_post(server);
+    slots_post_to_new_queues(server);
     return 0;
 }
 

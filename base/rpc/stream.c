@@ -17,6 +17,7 @@
  * A stream that is attached to a trunk leaves the order of its messages to bundle/lane.h. */
 #include "base/metrics.h"
 #include "base/min_max.h"
+#include "base/rpc/bundle/bundle.h"
 #include "base/rpc/bundle/lane.h"
 #include "base/rpc/rpc_internal.h"
 
@@ -182,6 +183,7 @@ static void unlink_from_owner(struct rpc_stream *stream)
         stream->server->stream_count--;
         stream->method->stream_count--;
         pthread_mutex_unlock(&stream->server->lock);
+        rpc__count_client_stream(stream->server->rpc, -(int)is_charged(stream));
     }
 }
 
@@ -649,6 +651,13 @@ static void receive_run(struct rpc__tag *tag, bool ok)
     rpc__stream_close_if_over(stream);
 }
 
+static thread_local bool is_reading_trunk;
+
+bool rpc_bundle_is_reading_on(void)
+{
+    return is_reading_trunk;
+}
+
 void rpc__stream_receive_locked(struct rpc_stream *stream)
 {
     ASSERT_CMP(stream->read, ==, RPC__READ_IDLE);
@@ -660,7 +669,9 @@ void rpc__stream_receive_locked(struct rpc_stream *stream)
     grpc_op op = {0};
     op.op = GRPC_OP_RECV_MESSAGE;
     op.data.recv_message.recv_message = &stream->received;
+    is_reading_trunk = stream->is_trunk;
     rpc__batch(stream->call, &op, 1, &stream->receive, receive_run);
+    is_reading_trunk = false;
 }
 
 void rpc__stream_read_on(struct rpc_stream *stream)

@@ -166,6 +166,7 @@ static int accept_count(struct rpc_stream *stream, char text[RPC_ERROR_TEXT_BYTE
         stream->counted = true;
     }
     pthread_mutex_unlock(&server->lock);
+    rpc__count_client_stream(server->rpc, stream->counted && account != ACCOUNT_CLUSTER);
     return error;
 }
 

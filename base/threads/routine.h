@@ -3,7 +3,7 @@
  * process, which starts them on demand and ends them after ROUTINE_IDLE_NS without work.
  *
  * A routine may block for as long as it needs, because the pool has no limit. Its runs never
- * overlap, but may change threads. They are in the scope in which it was created (base/scope.h),
+ * overlap, but may change threads. They are in the scope in which it was created (base/threads/scope.h),
  * and their priority does not depend on the thread that woke it. If the system refuses another
  * thread, the run waits until one is available. Routines do not survive fork(). */
 #ifndef BASE_THREADS_ROUTINE_H

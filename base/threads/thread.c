@@ -3,7 +3,7 @@
 
 #include "base/bytes.h"
 #include "base/clock.h"
-#include "base/scope.h"
+#include "base/threads/scope.h"
 
 #include <signal.h>
 #include <stdlib.h>

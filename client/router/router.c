@@ -41,6 +41,7 @@ struct router *router_create(const struct router_options *options)
     timers_init(&router->timers);
     router->next_sequence = 1;
     router->next_batch_id = 1;
+    router->wave_number = 1;
     router->next_connection = 1;
     router->query_delay_ns = ROUTER_QUERY_MIN_NS;
     router->picked = mem_calloc(BLOCK_OPERATIONS_MAX, sizeof(struct command *));
@@ -73,6 +74,11 @@ void router_destroy(struct router *router)
 {
     if (router == NULL) {
         return;
+    }
+    for (struct endpoint *at = router->endpoints; at != NULL; at = at->next) {
+        if (at->carrier != NULL && --at->carrier->references == 0) {
+            free(at->carrier);
+        }
     }
     free_list(&router->held);
     free_list(&router->ended);
@@ -440,6 +446,10 @@ void router_tick(struct router *router, uint64_t now_ns)
             timers_clear(&router->timers, node);
             router__group_rested(router,
                                  (struct group *)(void *)(at - offsetof(struct group, timer)));
+            break;
+        case TIMER_CARRIER:
+            router__carrier_release(
+                router, (struct carrier *)(void *)(at - offsetof(struct carrier, timer)));
             break;
         default:
             UNREACHABLE();

@@ -145,6 +145,9 @@ void router_connection_lost(struct router *router, uint64_t connection, uint64_t
 /* The same, but the server has said that it took nothing of what was sent over it, and why. */
 void router_connection_refused(struct router *router, uint64_t connection, int error,
                                uint64_t now_ns);
+/* Connections with the same `carrier_id` share messages, so their batches are kept in step. 0: this one
+ * shares none. */
+void router_set_carrier(struct router *router, uint64_t connection, uint64_t carrier_id);
 /* A batch that surely never left this process. */
 void router_batch_not_sent(struct router *router, uint64_t batch_id, uint64_t now_ns);
 /* The machine was suspended for `ns`, which now_ns does not include, while sessions at the servers

@@ -96,6 +96,7 @@ void router__endpoint_unref(struct router *router, struct endpoint *endpoint)
         return;
     }
     ASSERT(endpoint->batches == NULL);
+    router__carrier_leave(router, endpoint);
     if (endpoint->prev != NULL) {
         endpoint->prev->next = endpoint->next;
     } else {
@@ -289,8 +290,9 @@ struct batch *router__batch_find(struct router *router, uint64_t id)
     return batch;
 }
 
-void router__batch_unlink(struct router *router, struct batch *batch)
+void router__batch_unlink(struct router *router, struct batch *batch, uint64_t now_ns)
 {
+    router__wave_leave(router, batch, now_ns);
     struct batch **link = &router->buckets[batch->id % ROUTER_BATCH_BUCKETS];
     while (*link != batch) {
         link = &(*link)->bucket_next;
@@ -565,6 +567,7 @@ static struct batch *launch(struct router *router, struct group *group, uint32_t
         router__replica_sent(router, batch);
     } else {
         group->flying[kind]++;
+        router__wave_join(router, batch);
     }
     group->batch_count++;
     router->stats.batches++;
@@ -666,5 +669,6 @@ bool router_next_batch(struct router *router, uint64_t now_ns, struct router_bat
             return true;
         }
     }
+    router->wave_number++;
     return false;
 }

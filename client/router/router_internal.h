@@ -67,7 +67,7 @@ enum {
 #define ROUTER_QUERY_MAX_NS    (1 * NS_PER_S)
 #define ROUTER_AGE_NS_MAX      ((COMMAND_AGE_MS_MAX - 60 * 1000) * NS_PER_MS)
 
-enum { TIMER_COMMAND = 1, TIMER_BATCH, TIMER_GROUP, TIMER_FALLBACK };
+enum { TIMER_COMMAND = 1, TIMER_BATCH, TIMER_GROUP, TIMER_FALLBACK, TIMER_CARRIER };
 
 enum command_state { COMMAND_QUEUED = 1, COMMAND_HELD, COMMAND_FLYING, COMMAND_ENDED };
 
@@ -146,6 +146,7 @@ struct batch {
     uint32_t staleness_ms;
     bool overdue;
     uint64_t sent_ns;
+    uint64_t wave_number; /* 0: none */
     size_t large_bytes; /* of the request or the announced answer; 0 below BATCH_LARGE_BYTES */
     uint32_t kind;
     uint32_t count;
@@ -153,10 +154,25 @@ struct batch {
 };
 
 /* One address in use: as a group's believed leader, or with batches flying. */
+/* See router_waves.c. */
+struct wave {
+    uint64_t number;
+    uint64_t end_ns;
+    uint32_t flying;
+};
+
+struct carrier {
+    uint64_t id;
+    uint32_t references;     /* endpoints */
+    struct timer_node timer; /* set while groups wait for a wave */
+    struct wave waves[ROUTER_KINDS];
+};
+
 struct endpoint {
     struct endpoint *next, *prev;
     uint64_t connection;
     struct batch *batches;
+    struct carrier *carrier; /* or NULL */
     uint32_t in_step;    /* batches in a row that found no other flying; to ROUTER_IN_STEP_MIN */
     uint32_t references; /* groups that believe in it, batches, and the connection */
     /* Something was sent over `connection`, and it is not lost: then it serves again when a leader
@@ -195,6 +211,7 @@ struct group {
     uint32_t stale_batch_count;
     struct group *ready_next;
     bool ready;
+    bool awaits_wave;
     bool wants_map; /* a batch without commands is due, which asks for the changes of the map */
     bool stale; /* a shard left it: its queues may hold what belongs elsewhere */
 };
@@ -247,6 +264,7 @@ struct router {
     struct command_list ended;
     struct reset *resets;
     uint64_t next_sequence, next_batch_id, next_connection;
+    uint64_t wave_number; /* rises whenever all batches have been taken */
     uint32_t outstanding;
     uint32_t unlimited_count; /* of those */
     uint64_t outstanding_bytes;
@@ -345,7 +363,7 @@ struct batch *router__batch_find(struct router *router, uint64_t id);
 /* A large request or answer is in transit: extends the deadlines of all batches on its connection. */
 void router__batch_transfers(struct router *router, struct batch *batch, size_t bytes,
                              uint64_t now_ns);
-void router__batch_unlink(struct router *router, struct batch *batch);
+void router__batch_unlink(struct router *router, struct batch *batch, uint64_t now_ns);
 /* Whether the queue may send a batch to a server that has `flying` in flight. */
 bool router__has_slot(const struct router *router, const struct command_list *queue,
                       uint32_t flying);
@@ -380,5 +398,14 @@ enum config_relation {
     CONFIG_FOREIGN,
 };
 enum config_relation router__relation(const struct router *router, const struct config *config);
+
+/* router_waves.c */
+void router__carrier_leave(struct router *router, struct endpoint *endpoint);
+/* Makes the groups that wait for a wave ready. */
+void router__carrier_release(struct router *router, struct carrier *carrier);
+/* True: the group's next batch for its leader should wait. The group becomes ready in time. */
+bool router__wave_holds(struct router *router, struct group *group, uint32_t kind, uint64_t now_ns);
+void router__wave_join(struct router *router, struct batch *batch);
+void router__wave_leave(struct router *router, const struct batch *batch, uint64_t now_ns);
 
 #endif

@@ -97,7 +97,12 @@ bool router__choose(struct router *router, struct group *group, uint32_t queue_i
     if (group->resting) {
         return false;
     }
-    bool leader_is_free = router__has_slot(router, queue, group->flying[queue_index]);
+    uint32_t flying = group->flying[queue_index];
+    if (flying < router->options.batches_eager &&
+        router__wave_holds(router, group, queue_index, now_ns)) {
+        flying = router->options.batches_eager;
+    }
+    bool leader_is_free = router__has_slot(router, queue, flying);
     if (queue_index == ROUTER_READS && group->pipelines_reads && queue->count >= group->reads_max) {
         leader_is_free = group->flying[ROUTER_READS] < router->options.batches_in_flight_max;
     }

@@ -86,7 +86,7 @@ static void lose(struct router *router, struct endpoint *endpoint, int error, bo
     while (endpoint->batches != NULL) {
         struct batch *batch = endpoint->batches;
         struct group *group = batch->group;
-        router__batch_unlink(router, batch);
+        router__batch_unlink(router, batch, now_ns);
         router__group_declined(router, group, batch->leader_epoch, "", now_ns);
         all_again(router, batch, error, maybe_executed, now_ns);
     }
@@ -136,7 +136,7 @@ void router_batch_not_sent(struct router *router, uint64_t batch_id, uint64_t no
     if (batch == NULL) {
         return; /* its connection was lost before it could be sent */
     }
-    router__batch_unlink(router, batch);
+    router__batch_unlink(router, batch, now_ns);
     router__group_declined(router, batch->group, batch->leader_epoch, "", now_ns);
     all_again(router, batch, ERR_UNAVAILABLE, false, now_ns);
     router__rehome(router, now_ns);
@@ -593,7 +593,7 @@ static void take_reply(struct router *router, struct endpoint *endpoint, struct 
     if (batch->replica == NULL) {
         learn_from_leader(router, batch, &response, denied, now_ns);
     }
-    router__batch_unlink(router, batch);
+    router__batch_unlink(router, batch, now_ns);
     if (error != 0 && batch->replica != NULL) {
         all_again(router, batch, error, false, now_ns);
     } else if (error != 0) {

@@ -328,6 +328,14 @@ void raft_core_tick(struct raft_core *core)
     }
 }
 
+void raft_core_align_heartbeats(struct raft_core *core, uint32_t elapsed)
+{
+    ASSERT(elapsed < core->options.heartbeat_ticks);
+    if (core->state == RAFT_LEADER && core->heartbeat_elapsed < elapsed) {
+        core->heartbeat_elapsed = elapsed;
+    }
+}
+
 static uint32_t leader_quiet_ticks(const struct raft_core *core)
 {
     uint32_t quiet = core->options.heartbeat_ticks - 1 - core->heartbeat_elapsed;

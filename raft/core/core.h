@@ -343,6 +343,9 @@ bool raft_core_awaits(struct raft_core *core, uint64_t peer);
 /* How many of the next ticks will only be counted if no other input comes, so that the owner may
  * sleep for as long. The true number may be higher. */
 uint32_t raft_core_quiet_ticks(const struct raft_core *core);
+/* Brings a leader's next heartbeat forward, so that at least `elapsed` ticks of the interval have
+ * passed. It never delays one. Groups that are given the same phase send their heartbeats together. */
+void raft_core_align_heartbeats(struct raft_core *core, uint32_t elapsed);
 /* Whether messages may wait for a tick, so that the owner must run each tick on time. It
  * becomes true only in a tick that sends heartbeats. */
 bool raft_core_uses_standbys(const struct raft_core *core);

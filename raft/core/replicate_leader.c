@@ -212,8 +212,10 @@ static void flush_peer(struct raft_core *core, struct core_progress *progress)
                               ? core->commit
                               : progress->match;
         message->read_round = core->reads.round;
-        message->urgent =
-            progress->mode != RAFT_REPLICATE || progress->inflight_bytes >= CORE_OVERTAKE_BYTES;
+        /* If the last one is unanswered, it may be queued behind the data of other groups. */
+        bool is_unanswered = progress->silence_ticks > core->options.heartbeat_ticks * 3 / 2;
+        message->urgent = progress->mode != RAFT_REPLICATE ||
+                          progress->inflight_bytes >= CORE_OVERTAKE_BYTES || is_unanswered;
         progress->heartbeat_due = false;
         progress->sent_round = core->reads.round;
     }

@@ -12,7 +12,7 @@
 #include "base/log.h"
 #include "base/metrics.h"
 #include "base/mutant.h"
-#include "base/scope.h"
+#include "base/threads/scope.h"
 #include "raft/replica/storage/damage.h"
 
 #include <inttypes.h>
@@ -296,6 +296,11 @@ uint32_t replica_quiet_ticks(const struct replica *replica)
     bool busy = replica->dead || replica->stopping || replica->jobs_out > 0 ||
                 replica->transfers != NULL || replica->outgoing != NULL;
     return busy ? 0 : raft_core_quiet_ticks(replica->core);
+}
+
+void replica_align_heartbeats(struct replica *replica, uint32_t elapsed)
+{
+    raft_core_align_heartbeats(replica->core, elapsed);
 }
 
 bool replica_uses_standbys(const struct replica *replica)

@@ -19,7 +19,7 @@
 #include "base/assert.h"
 #include "base/log.h"
 #include "base/mutant.h"
-#include "base/scope.h"
+#include "base/threads/scope.h"
 #include "raft/replica/storage/loss_marker.h"
 #include "raft/replica/storage/log_entry.h"
 #include "raft/wal/shared_log.h"

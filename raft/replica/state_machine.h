@@ -37,8 +37,8 @@ struct sm_snapshot_reader; /* the state machine's, opaque to the node */
 struct sm_snapshot_writer;
 
 struct state_machine_ops {
-    /* All of the batch or none survives a crash, with `last`. An error is final: the node stops the
-     * process. */
+    /* All of the batch or none survives a crash, with `last`. An error is final: the replica
+     * stops. */
     int (*apply)(void *sm, const struct sm_batch *batch);
     /* A hint: `apply` might wait for a disk or a lock just now, and then should not run on a thread
      * that others need. Any thread; must not wait itself. May be NULL: it never does. */

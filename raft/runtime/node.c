@@ -8,7 +8,7 @@
 #include "base/node/self_report.h"
 #include "base/rng.h"
 #include "base/rpc/bundle/bundle.h"
-#include "base/scope.h"
+#include "base/threads/scope.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 

@@ -22,7 +22,7 @@
 
 #include "base/assert.h"
 #include "base/log.h"
-#include "base/scope.h"
+#include "base/threads/scope.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -265,6 +265,14 @@ static uint64_t run_quiet_ticks(struct node *node)
     return due - quiet;
 }
 
+/* All groups of a process take the phase from the clock, so their heartbeats share a bundle, and they
+ * choose their standbys at the same time. */
+static void align_heartbeats(struct node *node)
+{
+    uint64_t tick = node->next_tick_ns / node->options.tick_ns;
+    replica_align_heartbeats(node->replica, (uint32_t)(tick % node->options.heartbeat_ticks));
+}
+
 /* ---- stopping -------------------------------------------------------------------------------- */
 
 static void handed_over(void *context, int error)
@@ -386,6 +394,7 @@ void node__run_round(void *context, struct scheduler_round *round)
         release_held_frames(node);
         rest_streams(node);
         node__claims_verify(node);
+        align_heartbeats(node);
     } else {
         node->next_tick_ns = UINT64_MAX;
     }

@@ -9,7 +9,7 @@
  *
  * Entries and snapshot chunks take the data stream, and vote and pre-vote requests the control
  * stream. Heartbeats take the control stream while the follower has 32 KiB or more in flight, is
- * being probed or receives a snapshot. Unless that stream has delivered a reply in the last 250
+ * being probed, receives a snapshot, or has not answered the last one. Unless that stream has delivered a reply in the last 250
  * ms, its messages take both. A replica that has moved has no control stream from the leader
  * until its address is updated.
  *

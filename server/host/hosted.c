@@ -2,7 +2,7 @@
 #include "server/host/hosted.h"
 
 #include "base/assert.h"
-#include "base/scope.h"
+#include "base/threads/scope.h"
 #include "base/threads/condition.h"
 #include "base/threads/thread.h"
 

@@ -1,5 +1,5 @@
 /* One replica in a host (host.h). It has a thread in place of a process's main thread, a scope
- * (base/scope.h), and signals that the host passes on. */
+ * (base/threads/scope.h), and signals that the host passes on. */
 #ifndef SERVER_HOST_HOSTED_H
 #define SERVER_HOST_HOSTED_H
 

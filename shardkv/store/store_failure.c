@@ -5,7 +5,7 @@
 #include "base/bytes.h"
 #include "base/log.h"
 #include "base/log/log_stderr.h"
-#include "base/scope.h"
+#include "base/threads/scope.h"
 #include "base/vfs/vfs.h"
 #include "base/interpose/store_assert.h"
 

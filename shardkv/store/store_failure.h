@@ -1,7 +1,7 @@
 /* Stops a replica whose store cannot be read or written. If it continued on a disk that fails or
  * returns wrong data, it could lead its group and answer with errors forever.
  *
- * Every function applies to the current scope (base/scope.h). Without a scope, stopping ends the
+ * Every function applies to the current scope (base/threads/scope.h). Without a scope, stopping ends the
  * process. With one, it fails the scope and returns. The stores that were opened in a failed scope
  * refuse all writes and flushes with ERR_IO, and closing them writes nothing. Any thread. */
 #ifndef SHARDKV_STORE_STORE_FAILURE_H

@@ -2,7 +2,7 @@
 #ifndef SHARDKV_STORE_STORE_ROCKSDB_INTERNAL_H
 #define SHARDKV_STORE_STORE_ROCKSDB_INTERNAL_H
 
-#include "base/scope.h"
+#include "base/threads/scope.h"
 #include "base/vfs/vfs.h"
 #include "shardkv/store/store.h"
 

@@ -28,7 +28,7 @@
 #include "base/metrics.h"
 #include "base/mutant.h"
 #include "base/rng.h"
-#include "base/scope.h"
+#include "base/threads/scope.h"
 #include "base/threads/routine.h"
 #include "shardkv/store/empty_span.h"
 #include "shardkv/store/memory/cache_warmer.h"

@@ -25,6 +25,8 @@ int rpc_bundles_listen(struct rpc *rpc, const char *address, struct rpc_server *
 void rpc_server_allow_bundles(struct rpc_server *server, const char *method);
 /* Client side, after opening. Any thread. */
 void rpc_stream_allow_bundles(struct rpc_stream *stream);
+/* Equal for streams that are attached to the same trunk; 0: it is not attached. Any thread. */
+uint64_t rpc_stream_trunk_id(struct rpc_stream *stream);
 
 /* What this thread sends on attached streams within a **section** leaves at the outermost end.
  * Outside one, it leaves at once. Sections nest, and a queue's thread runs each turn in one. Flush
@@ -32,5 +34,9 @@ void rpc_stream_allow_bundles(struct rpc_stream *stream);
 void rpc_bundle_begin(void);
 void rpc_bundle_end(void);
 void rpc_bundle_flush(void);
+
+/* True while this thread asks gRPC for a trunk's next bundle. gRPC then sends a window update that the
+ * peer does not need yet, and that may wait for the next write (base/interpose/server_writes.h). */
+bool rpc_bundle_is_reading_on(void);
 
 #endif

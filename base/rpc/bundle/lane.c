@@ -2,6 +2,7 @@
 #include "base/rpc/bundle/lane.h"
 
 #include "base/metrics.h"
+#include "base/rpc/bundle/bundle.h"
 
 METRIC(rpc_streams_attached_count, COUNTER, "streams that began to send their messages in bundles")
 
@@ -110,6 +111,15 @@ bool rpc__lane_attach(struct rpc_stream *stream, struct rpc__trunk *trunk, uint6
     }
     pthread_mutex_unlock(&stream->lock);
     return joins;
+}
+
+uint64_t rpc_stream_trunk_id(struct rpc_stream *stream)
+{
+    pthread_mutex_lock(&stream->lock);
+    const struct rpc__trunk *trunk =
+        rpc__lane_is_ordered_locked(stream) ? stream->lane->trunk : NULL;
+    pthread_mutex_unlock(&stream->lock);
+    return (uintptr_t)trunk;
 }
 
 /* --- records --- */

@@ -15,7 +15,7 @@ enum { AHEAD_BYTES_MAX = 16 * 1024, WAITS_MAX = 5, THREAD_NAME_BYTES = 16 };
 
 static _Thread_local struct busy_thread {
     const void *rpc;
-    uint32_t thread_count;
+    const _Atomic uint32_t *thread_count;
     bool is_listed;
     uint64_t since_bytes; /* `read_bytes` when its queue was last empty */
     TAILQ_ENTRY(busy_thread) link;
@@ -46,14 +46,14 @@ static bool must_wait_locked(void)
         for (struct busy_thread *at = one; at != NULL; at = TAILQ_NEXT(at, link)) {
             behind_count += at->rpc == one->rpc && is_behind(at);
         }
-        if (behind_count == one->thread_count) {
+        if (behind_count == *one->thread_count) {
             return true;
         }
     }
     return false;
 }
 
-void rpc__read_ahead_join(const void *rpc, uint32_t thread_count)
+void rpc__read_ahead_join(const void *rpc, const _Atomic uint32_t *thread_count)
 {
     self.rpc = rpc;
     self.thread_count = thread_count;

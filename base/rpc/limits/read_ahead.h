@@ -20,8 +20,8 @@ enum rpc__queue_state {
     RPC__QUEUE_BUSY,
 };
 
-/* Before its first report. `rpc` identifies the `thread_count` threads that share their work. */
-void rpc__read_ahead_join(const void *rpc, uint32_t thread_count);
+/* Before its first report. `rpc` identifies the `*thread_count` threads that share their work. */
+void rpc__read_ahead_join(const void *rpc, const _Atomic uint32_t *thread_count);
 void rpc__read_ahead_report(enum rpc__queue_state state);
 /* After a read, on any thread. Only gRPC's own threads wait, for at most 250 ms. They hold the
  * connection's read lock, which a queue's thread needs to close it. So they also stop waiting

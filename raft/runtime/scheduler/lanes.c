@@ -9,7 +9,7 @@
 #include "base/assert.h"
 #include "base/mutant.h"
 #include "base/rpc/bundle/bundle.h"
-#include "base/scope.h"
+#include "base/threads/scope.h"
 #include "base/threads/routine.h"
 
 #define INLINE_NS (500 * NS_PER_US)

@@ -3,7 +3,7 @@
 
 #include "base/assert.h"
 #include "base/min_max.h"
-#include "base/scope.h"
+#include "base/threads/scope.h"
 #include "base/threads/routine.h"
 #include "client/caller.h"
 #include "client/embedded.h"

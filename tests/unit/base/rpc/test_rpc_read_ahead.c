@@ -50,7 +50,9 @@ static void expect_no_waits(const char *name, size_t bytes)
 static void fall_behind_with(uint32_t thread_count)
 {
     static const char rpc;
-    rpc__read_ahead_join(&rpc, thread_count);
+    static _Atomic uint32_t count;
+    count = thread_count;
+    rpc__read_ahead_join(&rpc, &count);
     (void)read_on_thread("event_engine", 1, 1); /* nothing is tracked before the first read */
     rpc__read_ahead_report(RPC__QUEUE_BUSY);
     (void)read_on_thread("event_engine", 1, LIMIT_BYTES);

@@ -1,6 +1,6 @@
 /* Several replicas, each in its own scope and with its own server, share one rpc. */
 #include "base/rpc/service.h"
-#include "base/scope.h"
+#include "base/threads/scope.h"
 #include "support/ports.h"
 #include "support/rpc/world.h"
 

@@ -3,7 +3,7 @@
 #include "support/base_test.h"
 
 #include "base/log.h"
-#include "base/scope.h"
+#include "base/threads/scope.h"
 #include "base/threads/routine.h"
 #include "base/threads/worker.h"
 

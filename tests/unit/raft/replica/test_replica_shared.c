@@ -2,7 +2,7 @@
  * driver, and decides when each worker's jobs run. */
 #include "base/containers/array.h"
 #include "base/log.h"
-#include "base/scope.h"
+#include "base/threads/scope.h"
 #include "raft/wal/shared_log.h"
 #include "raft/wal/wal.h"
 #include "support/node/kv_machine.h"

@@ -4,7 +4,7 @@
 #include "shardkv/store/store_failure.h"
 
 #include "base/log.h"
-#include "base/scope.h"
+#include "base/threads/scope.h"
 #include "server/server_main.h"
 
 #include <rocksdb/c.h>

@@ -4,8 +4,8 @@
  * A new thread starts in its creator's scope. A thread that works for several replicas enters the
  * scope of each piece of work. The memory of a scope is reused but never freed, so a pointer that
  * outlives its replica can only mislabel something. Any thread. */
-#ifndef BASE_SCOPE_H
-#define BASE_SCOPE_H
+#ifndef BASE_THREADS_SCOPE_H
+#define BASE_THREADS_SCOPE_H
 
 #include <stddef.h>
 

@@ -1,5 +1,5 @@
 /* See scope.h. Closed scopes are reused oldest first, so late work rarely meets a new owner. */
-#include "base/scope.h"
+#include "base/threads/scope.h"
 
 #include "base/assert.h"
 #include "base/metrics.h"

@@ -1,0 +1,122 @@
+/* Keeps the batches for groups on one machine in step, so that they share messages and syncs.
+ *
+ * Connections with the same **carrier** reach one process, and what they send together is one
+ * message. A **wave** is the batches of one kind that leave for a carrier between two inputs. Under
+ * load, the next wave waits until the last is answered. Otherwise each reply would start a batch of
+ * its own, and the groups would drift apart. A slow group delays the others little: a wave ends
+ * after twice the time of its first reply, and after WAVE_MAX_NS at the latest. */
+#include "client/router/router_internal.h"
+
+#include "base/assert.h"
+#include "base/min_max.h"
+
+#include <stdlib.h>
+
+enum { WAVE_COMMANDS_MIN = 16 }; /* outstanding; with fewer, latency matters more */
+#define WAVE_MAX_NS (5 * NS_PER_MS)
+
+void router__carrier_leave(struct router *router, struct endpoint *endpoint)
+{
+    struct carrier *carrier = endpoint->carrier;
+    endpoint->carrier = nullptr;
+    if (carrier == nullptr) {
+        return;
+    }
+    router__carrier_release(router, carrier);
+    if (--carrier->references == 0) {
+        free(carrier);
+    }
+}
+
+void router_set_carrier(struct router *router, uint64_t connection, uint64_t carrier_id)
+{
+    struct endpoint *endpoint = nullptr;
+    struct carrier *carrier = nullptr;
+    for (struct endpoint *at = router->endpoints; at != nullptr; at = at->next) {
+        if (at->connection == connection) {
+            endpoint = at;
+        } else if (at->carrier != nullptr && at->carrier->id == carrier_id) {
+            carrier = at->carrier;
+        }
+    }
+    if (endpoint == nullptr) {
+        return;
+    }
+    router__carrier_leave(router, endpoint);
+    if (carrier == nullptr && carrier_id != 0) {
+        carrier = mem_calloc(1, sizeof(*carrier));
+        carrier->id = carrier_id;
+        carrier->timer.kind = TIMER_CARRIER;
+    }
+    if (carrier != nullptr) {
+        carrier->references++;
+        endpoint->carrier = carrier;
+    }
+}
+
+void router__carrier_release(struct router *router, struct carrier *carrier)
+{
+    if (carrier->timer.place == 0) {
+        return; /* no group waits */
+    }
+    timers_clear(&router->timers, &carrier->timer);
+    for (size_t i = 0; i < router->groups.count; i++) {
+        struct group *group = router->groups.items[i];
+        if (group->awaits_wave) {
+            group->awaits_wave = false;
+            router__group_ready(router, group);
+        }
+    }
+}
+
+static void wake_by(struct router *router, struct carrier *carrier, uint64_t time_ns)
+{
+    if (carrier->timer.place == 0 || time_ns < carrier->timer.at_ns) {
+        timers_set(&router->timers, &carrier->timer, time_ns);
+    }
+}
+
+bool router__wave_holds(struct router *router, struct group *group, uint32_t kind, uint64_t now_ns)
+{
+    struct carrier *carrier = group->leader->carrier;
+    if (carrier == nullptr || router->outstanding < WAVE_COMMANDS_MIN) {
+        return false;
+    }
+    const struct wave *wave = &carrier->waves[kind];
+    if (wave->flying == 0 || wave->number == router->wave_number || now_ns >= wave->end_ns) {
+        return false;
+    }
+    group->awaits_wave = true;
+    wake_by(router, carrier, wave->end_ns);
+    return true;
+}
+
+void router__wave_join(struct router *router, struct batch *batch)
+{
+    struct carrier *carrier = batch->endpoint->carrier;
+    if (carrier == nullptr) {
+        return;
+    }
+    struct wave *wave = &carrier->waves[batch->kind];
+    if (wave->number != router->wave_number) {
+        *wave =
+            (struct wave){.number = router->wave_number, .end_ns = batch->sent_ns + WAVE_MAX_NS};
+    }
+    wave->flying++;
+    batch->wave_number = wave->number;
+}
+
+void router__wave_leave(struct router *router, const struct batch *batch, uint64_t now_ns)
+{
+    struct carrier *carrier = batch->endpoint->carrier;
+    struct wave *wave = carrier != nullptr ? &carrier->waves[batch->kind] : nullptr;
+    if (wave == nullptr || wave->number != batch->wave_number || wave->flying == 0) {
+        return;
+    }
+    wave->end_ns = min_of(wave->end_ns, now_ns + (now_ns - batch->sent_ns));
+    if (--wave->flying == 0) {
+        router__carrier_release(router, carrier);
+    } else if (carrier->timer.place != 0) {
+        wake_by(router, carrier, wave->end_ns);
+    }
+}
