@@ -38,7 +38,8 @@ endfunction()
 set(service_wraps rpc_call_caller rpc_stream_caller node_propose node_read node_read_small node_is_leader node_stores_more node_space node_log_time node_joined_log_time node_status node_fill_status worker_add
     rpc_server_accepts_plaintext rpc_server_add_unary rpc_server_add_stream rpc_call_outcome rpc_call_reply rpc_call_room rpc_stream_room rpc_call_fail rpc_call_peer
     rpc_stream_send rpc_stream_finish rpc_stream_cancel rpc_stream_resume rpc_stream_rest rpc_stream_ref rpc_stream_unref
-    rpc_stream_set_user rpc_stream_user rpc_stream_peer rpc_call_account rpc_stream_account rpc_call_is_abandoned worker_add_for)
+    rpc_stream_set_user rpc_stream_user rpc_stream_peer rpc_call_account rpc_stream_account rpc_call_is_abandoned worker_add_for
+    rpc_server_allow_bundles)
 list(TRANSFORM service_wraps PREPEND "-Wl,--wrap=")
 add_library(test-service-host OBJECT service_host.c)
 target_link_libraries(test-service-host PUBLIC shardkv shardctrler test-fake-vfs ${service_wraps})

@@ -222,6 +222,11 @@ int __wrap_rpc_server_add_stream(struct rpc_server *server, const char *name,
     return 0;
 }
 
+void __wrap_rpc_server_allow_bundles(struct rpc_server *, const char *);
+void __wrap_rpc_server_allow_bundles(struct rpc_server *, const char *)
+{
+}
+
 void __wrap_rpc_call_reply(struct rpc_call *call, struct buf *reply);
 void __wrap_rpc_call_reply(struct rpc_call *call, struct buf *reply)
 {

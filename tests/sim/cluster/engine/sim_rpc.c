@@ -4,6 +4,8 @@
 #include "base/assert.h"
 
 #include "base/limits/budget.h"
+#include "base/rpc/bundle/bundle.h"
+#include "base/rpc/service.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -50,6 +52,39 @@ bool rpc_turn_follows(const struct rpc *rpc)
 {
     (void)rpc;
     UNREACHABLE();
+}
+
+/* Events arrive one at a time, so there are no turns. */
+bool rpc_defer(rpc_turn_fn, void *)
+{
+    return false;
+}
+
+/* ---- bundles: each host has one replica and no trunk, so no stream attaches ---- */
+
+void rpc_server_allow_bundles(struct rpc_server *, const char *)
+{
+}
+
+void rpc_stream_allow_bundles(struct rpc_stream *)
+{
+}
+
+uint64_t rpc_stream_trunk_id(struct rpc_stream *)
+{
+    return 0;
+}
+
+void rpc_bundle_begin(void)
+{
+}
+
+void rpc_bundle_end(void)
+{
+}
+
+void rpc_bundle_flush(void)
+{
 }
 
 /* ---- server ---- */
