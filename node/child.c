@@ -335,10 +335,8 @@ pid_t child_start_host(const struct child_common *common, uint32_t trunk_offset,
     add(&words, "--log-level=%s", settings->log_level);
     add(&words, "--log-format=%s", settings->log_format);
     add_tls_arguments(options, &words);
-    /* The data replicas share one log ring, so any of their names opens it. */
-    int ring = recent_logs_open((struct replica_name){.group_id = 1, .id = 1});
     return spawn(settings, command_line_of(&words),
-                 (struct child_files){log_stderr_fd(), ring, socket});
+                 (struct child_files){log_stderr_fd(), recent_logs_open(RECENT_LOGS_HOST), socket});
 }
 
 /* ---- settings ---- */

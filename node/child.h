@@ -58,7 +58,7 @@ int child_write_settings(const struct child_common *common, struct replica_name 
 /* gives a list that ends with NULL. */
 char **child_command_line(const struct child_common *common, const struct replica_spec *spec);
 void child_command_line_free(char **words);
-/* Of a controller or gateway. Returns the process ID, or -1 with errno. */
+/* Starts it in a process of its own. Returns the process ID, or -1 with errno. */
 pid_t child_start(const struct child_common *common, const struct replica_spec *spec);
 /* The same for the replica host, with `socket` as its standard input. */
 pid_t child_start_host(const struct child_common *common, uint32_t trunk_offset, int socket);

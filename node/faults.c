@@ -54,9 +54,12 @@ static void add_processes(struct agent *agent, json_t *faults)
     struct replica_status replicas[TOPOLOGY_NODE_REPLICAS_MAX];
     size_t count = supervisor_list(agent->supervisor, replicas);
     for (size_t i = 0; i < count; i++) {
-        report = recent_logs_report(replicas[i].name);
-        add_reported(faults, replicas[i].name.group_id == 0 ? "its controller" : "its replica host",
-                     &report, is_listed);
+        uint64_t group_id = replicas[i].name.group_id;
+        (void)snprintf(subject, sizeof(subject), "its replica of group %" PRIu64, group_id);
+        bool is_hosted = replicas[i].is_hosted;
+        report = recent_logs_report(is_hosted ? RECENT_LOGS_HOST : replicas[i].name);
+        const char *name = group_id == 0 ? "its controller" : subject;
+        add_reported(faults, is_hosted ? "its replica host" : name, &report, is_listed);
     }
     for (enum node_gateway_id id = 0; id < NODE_GATEWAY_COUNT; id++) {
         (void)snprintf(subject, sizeof(subject), "its %s gateway", node_gateways[id].title);

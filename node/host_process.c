@@ -20,12 +20,13 @@ struct started_replica {
     struct replica_name name;
     uint16_t metrics_port;
     bool has_exited;
-    int exit_code;
+    struct hosted_exit exit;
 };
 
 struct host_process {
     const struct child_common *common;
     int socket;
+    uint32_t trunk_offset;
     pthread_mutex_t mutex; /* held while the main thread changes the rest */
     pid_t pid;             /* 0: not running */
     ARRAY(struct started_replica) replicas;
@@ -84,6 +85,7 @@ static bool start_process(struct host_process *host, uint32_t trunk_offset)
         return false;
     }
     host->socket = sockets[0];
+    host->trunk_offset = trunk_offset;
     pthread_mutex_lock(&host->mutex);
     host->pid = pid;
     pthread_mutex_unlock(&host->mutex);
@@ -109,6 +111,13 @@ pid_t host_process_start_replica(struct host_process *host, const struct replica
     return host->pid;
 }
 
+void host_process_vacate_port(struct host_process *host, uint32_t port_offset)
+{
+    if (port_offset == host->trunk_offset) {
+        host_process_signal(host, SIGTERM);
+    }
+}
+
 void host_process_stop_replica(struct host_process *host, struct replica_name name)
 {
     /* A host that takes no messages is killed when the replica's time to stop is over. */
@@ -128,8 +137,17 @@ static void take_message(struct host_process *host, const struct host_message *m
         replica->metrics_port = (uint16_t)number;
     } else if (strcmp(message->verb, "exited") == 0) {
         *replica = (struct started_replica){
-            .name = replica->name, .has_exited = true, .exit_code = (int)number};
+            .name = replica->name, .has_exited = true, .exit = {.code = (int)number}};
     }
+}
+
+static bool is_crash(int wait_status)
+{
+    if (WIFEXITED(wait_status)) {
+        return WEXITSTATUS(wait_status) != SERVER_EXIT_OK &&
+               WEXITSTATUS(wait_status) != SERVER_EXIT_LOCKED;
+    }
+    return WTERMSIG(wait_status) != SIGKILL && WTERMSIG(wait_status) != SIGTERM;
 }
 
 void host_process_poll(struct host_process *host)
@@ -152,7 +170,7 @@ void host_process_poll(struct host_process *host)
         struct started_replica *replica = &host->replicas.items[i];
         if (!replica->has_exited) {
             *replica = (struct started_replica){
-                .name = replica->name, .has_exited = true, .exit_code = child_exit_code(status)};
+                .name = replica->name, .has_exited = true, .exit = {child_exit_code(status), is_crash(status)}};
         }
     }
     host->pid = has_died ? 0 : host->pid;
@@ -164,13 +182,13 @@ void host_process_poll(struct host_process *host)
     }
 }
 
-bool host_process_take_exit(struct host_process *host, struct replica_name name, int *exit_code)
+bool host_process_take_exit(struct host_process *host, struct replica_name name, struct hosted_exit *out)
 {
     struct started_replica *replica = find(host, name);
     if (replica == nullptr || !replica->has_exited) {
         return false;
     }
-    *exit_code = replica->exit_code;
+    *out = replica->exit;
     pthread_mutex_lock(&host->mutex);
     ARRAY_REMOVE(&host->replicas, (size_t)(replica - host->replicas.items));
     pthread_mutex_unlock(&host->mutex);

@@ -8,7 +8,7 @@
 #include <pthread.h>
 #include <unistd.h>
 
-/* A repair deletes a controller that keeps crashing, and its log explains why. */
+/* A repair deletes a replica that keeps crashing, and its log explains why. */
 enum { RETIRED_MAX = 8 };
 
 struct recent_log {
@@ -36,10 +36,11 @@ static struct recent_log log_of(struct replica_name name)
     struct recent_log log = {0};
     if (child_is_gateway(name)) {
         (void)snprintf(log.file, sizeof(log.file), "%s.log", node_gateways[name.group_id].file);
-    } else if (child_kind_of(name) == CHILD_SERVER) {
+    } else if (name.group_id == RECENT_LOGS_HOST.group_id) {
         (void)snprintf(log.file, sizeof(log.file), "replicas.log");
     } else {
-        (void)snprintf(log.file, sizeof(log.file), "0-%" PRIu64 ".log", name.id);
+        (void)snprintf(log.file, sizeof(log.file), "%" PRIu64 "-%" PRIu64 ".log", name.group_id,
+                       name.id);
     }
     return log;
 }
@@ -85,7 +86,7 @@ void recent_logs_retire(struct replica_name name)
     const struct recent_log wanted = log_of(name);
     pthread_mutex_lock(&mutex);
     struct recent_log *log = find(wanted.file);
-    if (log != NULL && child_kind_of(name) == CHILD_CONTROLLER) {
+    if (log != NULL) {
         log->retired_number = ++retired_count;
     }
     for (size_t i = logs.count; i-- > 0;) {

@@ -30,7 +30,9 @@ struct child {
     struct replica_status status;
     char *peers;
     uint32_t shard_count;
-    pid_t pid; /* 0: not running; of a data replica, the host's */
+    pid_t pid; /* 0: not running; of a hosted replica, the host's */
+    bool is_isolated;
+    uint64_t return_ns; /* when an isolated replica that still runs returns to the host */
     bool runs_with_peers;
     bool is_deleted;
     uint64_t started_ns;
@@ -72,7 +74,7 @@ static bool is_gateway(const struct child *child)
 
 static bool is_hosted(const struct child *child)
 {
-    return child_kind_of(child->status.name) == CHILD_SERVER;
+    return child->status.is_hosted;
 }
 
 static void log_child(enum log_level level, const char *event, const struct child *child,
@@ -120,11 +122,24 @@ static void observe_gateway(struct child *gateway, uint64_t now_ns)
     gateway_liveness_observe(&gateway->liveness, &report, now_ns);
 }
 
-static bool take_exit(struct supervisor *supervisor, struct child *child)
+static bool take_hosted_exit(struct supervisor *supervisor, struct child *child, uint64_t now_ns)
+{
+    struct hosted_exit exit;
+    if (!host_process_take_exit(supervisor->host, child->status.name, &exit)) {
+        return false;
+    }
+    child->status.exit_code = exit.code;
+    child->is_isolated = exit.is_host_crash && now_ns - child->started_ns < STABLE_NS;
+    if (child->is_isolated) {
+        log_child(LOG_WARN, "node.replica_isolated", child, "");
+    }
+    return true;
+}
+
+static bool take_exit(struct supervisor *supervisor, struct child *child, uint64_t now_ns)
 {
     if (is_hosted(child)) {
-        return host_process_take_exit(supervisor->host, child->status.name,
-                                      &child->status.exit_code);
+        return take_hosted_exit(supervisor, child, now_ns);
     }
     int status = 0;
     bool has_exited = waitpid(child->pid, &status, WNOHANG) == child->pid;
@@ -136,7 +151,7 @@ static bool take_exit(struct supervisor *supervisor, struct child *child)
 static void reap(struct supervisor *supervisor, struct child *child, uint64_t now_ns)
 {
     pthread_mutex_lock(&supervisor->mutex); /* so that no other thread signals a reaped process */
-    if (child->pid == 0 || !take_exit(supervisor, child)) {
+    if (child->pid == 0 || !take_exit(supervisor, child, now_ns)) {
         pthread_mutex_unlock(&supervisor->mutex);
         return;
     }
@@ -172,6 +187,19 @@ static uint32_t trunk_offset(const struct supervisor *supervisor)
     return offset;
 }
 
+/* The controllers assign a second replica of a group when the first does not respond. */
+static bool replaces_hosted_replica(const struct supervisor *supervisor, const struct child *child)
+{
+    for (size_t i = 0; i < supervisor->children.count; i++) {
+        const struct child *other = &supervisor->children.items[i];
+        if (other->status.name.group_id == child->status.name.group_id &&
+            other->status.name.id < child->status.name.id && other->pid != 0 && is_hosted(other)) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static void start(struct supervisor *supervisor, struct child *child, uint64_t now_ns)
 {
     const struct replica_spec spec = {child->status.name, child->status.port_offset, child->peers,
@@ -183,10 +211,15 @@ static void start(struct supervisor *supervisor, struct child *child, uint64_t n
         (void)snprintf(more, sizeof(more), " error=%s", err_name(error));
         log_child(LOG_ERROR, "node.settings_not_written", child, more);
     }
-    pid_t pid = is_hosted(child)
+    host_process_vacate_port(supervisor->host, spec.port_offset);
+    child->is_isolated |= replaces_hosted_replica(supervisor, child);
+    bool hosts = child_kind_of(spec.name) == CHILD_SERVER && !child->is_isolated;
+    pid_t pid = hosts
                     ? host_process_start_replica(supervisor->host, &spec, trunk_offset(supervisor))
                     : child_start(&supervisor->common, &spec);
     child->started_ns = now_ns;
+    /* At random, so that the replicas of a group do not restart together. */
+    child->return_ns = now_ns + STABLE_NS + (rng_seed_from_system() % STABLE_NS);
     gateway_liveness_start(&child->liveness, now_ns);
     if (pid < 0) {
         (void)snprintf(more, sizeof(more), " error=\"%s\"", strerror(errno));
@@ -200,6 +233,7 @@ static void start(struct supervisor *supervisor, struct child *child, uint64_t n
     child->runs_with_peers = child->peers != NULL;
     pthread_mutex_lock(&supervisor->mutex);
     child->status.is_running = true;
+    child->status.is_hosted = hosts;
     pthread_mutex_unlock(&supervisor->mutex);
     (void)snprintf(more, sizeof(more), " pid=%d", (int)pid);
     log_child(LOG_INFO, is_gateway(child) ? "node.gateway_started" : "node.replica_started", child,
@@ -453,7 +487,13 @@ uint64_t supervisor_tend(struct supervisor *supervisor)
     for (size_t i = supervisor->children.count; i-- > 0;) {
         struct child *child = &supervisor->children.items[i];
         reap(supervisor, child, now_ns);
-        if (child->is_deleted || (child->peers != NULL && !child->runs_with_peers)) {
+        if (child->is_isolated && child->pid != 0 && now_ns >= child->return_ns &&
+            !replaces_hosted_replica(supervisor, child)) {
+            child->is_isolated = false;
+            request_stop(supervisor, child, now_ns);
+        }
+        if (child->is_deleted || child->stopped_ns != 0 ||
+            (child->peers != NULL && !child->runs_with_peers)) {
             request_stop(supervisor, child, now_ns);
         }
         if (child->is_deleted && child->pid == 0 && move_to_trash(supervisor, child)) {
@@ -532,14 +572,15 @@ bool supervisor_gateway_fails(struct supervisor *supervisor, enum node_gateway_i
 /* The port of a process that has exited may belong to another one by now. */
 uint16_t supervisor_metrics_port(struct supervisor *supervisor, struct replica_name name)
 {
-    if (child_kind_of(name) == CHILD_SERVER) {
-        return host_process_metrics_port(supervisor->host, name);
-    }
     pthread_mutex_lock(&supervisor->mutex);
     const struct child *child =
         child_is_gateway(name) ? &supervisor->gateways[name.group_id] : find(supervisor, name);
     bool is_running = child != NULL && child->status.is_running;
+    bool is_in_host = is_running && is_hosted(child);
     pthread_mutex_unlock(&supervisor->mutex);
+    if (is_in_host) {
+        return host_process_metrics_port(supervisor->host, name);
+    }
     return is_running ? recent_logs_report(name).metrics_port : 0;
 }
 

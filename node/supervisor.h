@@ -1,6 +1,11 @@
 /* Runs a node's data replicas in its replica host (host_process.h), and its controller and gateways
  * as child processes. It restarts those that exit. All stop when the node's process dies. Main
- * thread, unless stated otherwise. */
+ * thread, unless stated otherwise.
+ *
+ * One replica's data can crash the host at every start. So a replica that had run for less than a
+ * minute when the host crashed is **isolated**: it restarts in a process of its own, and returns to
+ * the host once it has run there for one to two minutes. The replacement for a replica in the host is
+ * isolated too, because the whole host may hang. */
 #ifndef AGENT_SUPERVISOR_H
 #define AGENT_SUPERVISOR_H
 
@@ -31,6 +36,7 @@ struct replica_status {
     struct replica_name name;
     uint32_t port_offset;
     bool is_running;
+    bool is_hosted; /* its last run was in the replica host */
     int exit_code; /* of its last run, or 128 plus the signal */
     uint64_t disk_bytes;
 };

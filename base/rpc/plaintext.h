@@ -14,6 +14,8 @@ void rpc_plaintext_allow(struct rpc *rpc);
  * server of `rpc` accepts plaintext, and outgoing plaintext streams end with ERR_UNAVAILABLE. The
  * caller must shut down the sockets that it passed to rpc_plaintext_serve. */
 void rpc_plaintext_forbid(struct rpc *rpc);
+/* While set, this server accepts no plaintext, even if another of its `rpc` does. */
+void rpc_server_refuse_plaintext(struct rpc_server *server, bool refuses);
 /* takes `socket`, which is connected and non-blocking, and serves it without TLS. Its callers have
  * no identity. The server must have started, and must not shut down before this returns. */
 void rpc_plaintext_serve(struct rpc_server *server, int socket);

@@ -405,6 +405,7 @@ struct rpc_server {
     uint32_t method_count;
     bool registered;
     bool started;
+    atomic_bool refuses_plaintext;
     _Atomic uint32_t posted_count; /* of the queues that have its slots */
     _Atomic uint16_t port;   /* 0 until it listens */
     uint32_t tls_generation; /* of the certificates that the core has; only its callback's */

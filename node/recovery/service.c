@@ -3,6 +3,7 @@
 #include "node/recovery/recovery_internal.h"
 
 #include "base/log.h"
+#include "base/vfs/file_lock.h"
 #include "node/recovery/fence.h"
 #include "proto/methods.h"
 #include "raft/replica/storage/damage.h"
@@ -10,6 +11,7 @@
 #include "server/auth/rules_file.h"
 
 #include <inttypes.h>
+#include <unistd.h>
 
 #define LINGER_NS (2 * NS_PER_S)
 
@@ -161,9 +163,20 @@ static int stop_and_read(struct agent *agent, struct step *step, char dir[VFS_PA
         return recover_survey(vfs_system(), dir, out, step->why, sizeof(step->why));
     }
     recovery__replica_dir(agent, name, dir);
-    return supervisor_interrupt(agent->supervisor, name)
-               ? recover_survey(vfs_system(), dir, out, step->why, sizeof(step->why))
-               : ERR_NOT_FOUND;
+    if (!supervisor_interrupt(agent->supervisor, name)) {
+        return ERR_NOT_FOUND;
+    }
+    int lock = -1;
+    if (file_lock_take(dir, "lock", &lock) == ERR_BUSY) {
+        (void)snprintf(step->why, sizeof(step->why),
+                       "a process of the node's previous run still uses the replica; try again");
+        return ERR_BUSY;
+    }
+    int error = recover_survey(vfs_system(), dir, out, step->why, sizeof(step->why));
+    if (lock >= 0) {
+        (void)close(lock);
+    }
+    return error;
 }
 
 static int inspect(struct agent *agent, struct step *step)

@@ -14,7 +14,8 @@
  *     two batches of 64 gets, unless that was recently slow. Other reads use an apply thread,
  *     so that both work in parallel.
  *   - A follower syncs appends of up to 1 KiB on the receiving thread, unless its disk was
- *     recently slow. A leader syncs on a persist thread, so that it can receive replies.
+ *     recently slow, or other replicas use that thread and cannot share the sync. A leader syncs
+ *     on a persist thread, so that it can receive replies.
  *
  * While an entry is uncommitted, up to 16 KiB of commands accumulate for the next, which lowers
  * tail latency. */

@@ -29,15 +29,16 @@ enum {
     SEGMENT_BYTES_MIN = 256 << 10,
     SEGMENT_SHARE = 512, /* of the disk */
 };
-/* A failed replica that cannot be closed, for example because its disk hangs, ends the process. */
-#define FAILED_STOP_NS (10 * NS_PER_S)
+/* A replica that cannot be closed, for example because its disk hangs, ends the process. Closing can
+ * take long, because RocksDB waits for compactions. */
+#define STOP_NS (60 * NS_PER_S)
 
 struct replica_host {
     struct server_settings settings;
     struct host_resources resources;
     struct rpc_server *trunk_server;
     int signals; /* a signalfd */
-    bool is_stopping;
+    uint64_t stop_ns; /* when it was asked to stop; 0: it was not */
     ARRAY(struct hosted *) replicas;
 };
 
@@ -155,7 +156,9 @@ static enum server_exit open_host(struct replica_host *host)
 
 static void signal_all(struct replica_host *host, int number)
 {
-    host->is_stopping = host->is_stopping || number == SIGTERM;
+    if (number == SIGTERM && host->stop_ns == 0) {
+        host->stop_ns = clock_now_ns(clock_system());
+    }
     for (size_t i = 0; i < host->replicas.count; i++) {
         hosted_signal(host->replicas.items[i], number);
     }
@@ -190,7 +193,7 @@ static void obey(struct replica_host *host, struct host_message *message)
 
 static void take_messages(struct replica_host *host)
 {
-    for (int error = 0; error != ERR_NOT_FOUND && !host->is_stopping;) {
+    for (int error = 0; error != ERR_NOT_FOUND && host->stop_ns == 0;) {
         struct host_message message;
         error = host_message_receive(STDIN_FILENO, &message);
         if (error == 0) {
@@ -208,14 +211,15 @@ static uint64_t reap(struct replica_host *host)
     uint64_t wait_ns = SERVER_TRIM_INTERVAL_S * NS_PER_S;
     for (size_t i = host->replicas.count; i-- > 0;) {
         uint64_t failed_ns = hosted_failed_ns(host->replicas.items[i]);
+        uint64_t since_ns = failed_ns != 0 ? failed_ns : host->stop_ns;
         if (hosted_reap(host->replicas.items[i])) {
             ARRAY_REMOVE(&host->replicas, i);
-        } else if (failed_ns != 0) {
-            uint64_t stopping_ns = clock_now_ns(clock_system()) - failed_ns;
-            if (stopping_ns >= FAILED_STOP_NS) {
-                end_process(nullptr, "a replica has failed and does not stop");
+        } else if (since_ns != 0) {
+            uint64_t stopping_ns = clock_now_ns(clock_system()) - since_ns;
+            if (stopping_ns >= STOP_NS) {
+                end_process(nullptr, "a replica does not stop");
             }
-            wait_ns = min_of(wait_ns, FAILED_STOP_NS - stopping_ns);
+            wait_ns = min_of(wait_ns, STOP_NS - stopping_ns);
         }
     }
     return wait_ns;
@@ -223,10 +227,10 @@ static uint64_t reap(struct replica_host *host)
 
 static void run(struct replica_host *host)
 {
-    for (uint64_t wait_ns = 0; !host->is_stopping || host->replicas.count > 0;) {
+    for (uint64_t wait_ns = 0; host->stop_ns == 0 || host->replicas.count > 0;) {
         struct pollfd files[] = {{.fd = host->signals, .events = POLLIN},
                                  {.fd = host->resources.changed, .events = POLLIN},
-                                 {.fd = host->is_stopping ? -1 : STDIN_FILENO, .events = POLLIN}};
+                                 {.fd = host->stop_ns != 0 ? -1 : STDIN_FILENO, .events = POLLIN}};
         (void)poll(files, sizeof(files) / sizeof(files[0]), (int)(wait_ns / NS_PER_MS) + 1);
         eventfd_t count = 0;
         (void)eventfd_read(host->resources.changed, &count);

@@ -38,6 +38,7 @@ struct diverted {
 struct record {
     uint64_t cookie;
     enum rpc_protocol protocol;
+    uint16_t port;
 };
 
 static struct {
@@ -55,21 +56,21 @@ static struct {
 
 /* ---- records ---- */
 
-static void record_locked(int socket, enum rpc_protocol protocol)
+static void record_locked(int socket, enum rpc_protocol protocol, uint16_t port)
 {
     if ((size_t)socket >= sockets.records.count) {
         ARRAY_RESIZE(&sockets.records, (size_t)socket + 1);
     }
-    sockets.records.items[socket] = (struct record){socket_cookie(socket), protocol};
+    sockets.records.items[socket] = (struct record){socket_cookie(socket), protocol, port};
 }
 
-size_t tls_sockets_disconnect(enum rpc_protocol protocol)
+size_t tls_sockets_disconnect(enum rpc_protocol protocol, uint16_t port)
 {
     size_t count = 0;
     pthread_mutex_lock(&sockets.lock);
     for (size_t file = 0; file < sockets.records.count; file++) {
         struct record *record = &sockets.records.items[file];
-        if (record->protocol == protocol) {
+        if (record->protocol == protocol && (port == 0 || record->port == port)) {
             count += socket_disconnect((int)file, record->cookie) ? 1 : 0;
             *record = (struct record){0};
         }
@@ -114,7 +115,7 @@ static bool divert(int listener, int socket)
         ARRAY_PUSH(&sockets.arrived, (struct diverted){socket, listener, port, deadline_ns});
         (void)eventfd_write(sockets.wake, 1);
     } else if (is_rpc) {
-        record_locked(socket, RPC_PROTOCOL_TLS);
+        record_locked(socket, RPC_PROTOCOL_TLS, port);
     }
     pthread_mutex_unlock(&sockets.lock);
     return taken;
@@ -127,8 +128,8 @@ static int reclaim(int listener)
     for (size_t i = 0; i < sockets.returning.count && socket < 0; i++) {
         if (sockets.returning.items[i].listener == listener) {
             socket = sockets.returning.items[i].socket;
+            record_locked(socket, RPC_PROTOCOL_TLS, sockets.returning.items[i].port);
             sockets.returning.items[i] = sockets.returning.items[--sockets.returning.count];
-            record_locked(socket, RPC_PROTOCOL_TLS);
         }
     }
     pthread_mutex_unlock(&sockets.lock);
@@ -148,7 +149,7 @@ static void dispatch(struct diverted diverted)
         server != NULL ? peek_protocol(diverted.socket) : RPC_PROTOCOL_UNKNOWN;
     bool serves = protocol == RPC_PROTOCOL_PLAINTEXT && rpc_server_accepts_plaintext(server);
     if (serves) {
-        record_locked(diverted.socket, protocol);
+        record_locked(diverted.socket, protocol, diverted.port);
     } else if (protocol == RPC_PROTOCOL_TLS) {
         ARRAY_PUSH(&sockets.returning, diverted);
     }

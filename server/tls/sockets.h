@@ -13,7 +13,8 @@
 int tls_sockets_start(struct rpc_server *server) MUST_USE;
 /* Call it before the server shuts down. Does nothing unless started. */
 void tls_sockets_stop(struct rpc_server *server);
-/* Disconnects all clients and peers that use `protocol`, and returns their number. Any thread. */
-size_t tls_sockets_disconnect(enum rpc_protocol protocol);
+/* Disconnects all clients and peers that use `protocol` at `port`, or at any port if that is 0. Returns
+ * their number. Any thread. */
+size_t tls_sockets_disconnect(enum rpc_protocol protocol, uint16_t port);
 
 #endif

@@ -224,6 +224,7 @@ static void become_optional(struct tls_transition *transition, const char *reaso
         rpc_plaintext_allow(transition->server->rpc);
     }
     transition->allows_plaintext = true;
+    rpc_server_refuse_plaintext(transition->server->rpc_server, false);
     log_event(LOG_WARN, "tls.optional", "reason=\"%s\" text=\"%s\"", reason,
               "clients without a certificate have full access");
 }
@@ -235,8 +236,11 @@ static size_t forbid_plaintext(struct tls_transition *transition)
         return 0;
     }
     transition->allows_plaintext = false;
+    struct rpc_server *server = transition->server->rpc_server;
+    rpc_server_refuse_plaintext(server, true);
     rpc_plaintext_forbid(transition->server->rpc);
-    return tls_sockets_disconnect(RPC_PROTOCOL_PLAINTEXT);
+    uint16_t port = rpc_server_port(server);
+    return port != 0 ? tls_sockets_disconnect(RPC_PROTOCOL_PLAINTEXT, port) : 0;
 }
 
 static void become_required(struct tls_transition *transition, const char *reason)
@@ -287,6 +291,7 @@ struct tls_transition *tls_transition_create(const struct server *server)
     transition->server = server;
     transition->policy.plaintext_seen_ns = clock_now_ns(clock_system());
     pthread_mutex_init(&transition->lock, NULL);
+    rpc_server_refuse_plaintext(server->rpc_server, true);
     if (settings->tls_ca == NULL && marker_exists(settings->data)) {
         auth_confirm(server->auth, AUTH_OWN_CONTROLLERS); /* the marker proves authorization off */
     }
@@ -345,7 +350,9 @@ void tls_transition_destroy(struct tls_transition *transition)
     if (transition == NULL) {
         return;
     }
-    (void)forbid_plaintext(transition);
+    if (transition->allows_plaintext) { /* the RPC server and its connections are gone */
+        rpc_plaintext_forbid(transition->server->rpc);
+    }
     addresses_deinit(&transition->replicas);
     free(transition->plaintext_server);
     pthread_mutex_destroy(&transition->lock);

@@ -46,7 +46,7 @@ bool tls_trust_reloaded(const char *before, const char *after)
     BIO_free(bundle);
     ERR_clear_error(); /* OpenSSL reports the end of a bundle as an error */
     if (removed) {
-        size_t count = tls_sockets_disconnect(RPC_PROTOCOL_TLS);
+        size_t count = tls_sockets_disconnect(RPC_PROTOCOL_TLS, 0);
         log_event(LOG_INFO, "tls.ca_removed", "connections_closed=%zu", count);
     }
     return removed;

@@ -92,7 +92,7 @@ def usage(cluster):
     """The CPU time in ms of the controllers and of the other servers, and the KiB that all of them have written to files."""
     totals = [0.0, 0.0, 0.0]
     for machine in (cluster[1], cluster[2], cluster[3]):
-        for group, pid in (machine.replicas() | {None: machine.process.pid}).items():
+        for pid, group in ({pid: group for group, pid in machine.replicas().items()} | {machine.process.pid: None}).items():
             totals[group != 0] += time.clock_gettime((~pid << 3) | 2) * 1000  # as clock_getcpuclockid
             totals[2] += int(Path(f"/proc/{pid}/io").read_text().split("write_bytes:")[1].split()[0]) / 1024
     return totals

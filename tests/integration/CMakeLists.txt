@@ -156,7 +156,7 @@ nodes_tests(integration test_faults.py Faults GatewaysAndZones SettingsAuditAndB
 nodes_tests(integration test_recovery.py Recovery OneSurvivor)
 nodes_tests(integration test_fencing.py Fencing SurvivorWasDeclaredDead)
 nodes_tests(integration test_host.py Host CorruptReplicaStopsAlone SharedLogRestoresLostPages)
-nodes_tests(full test_host.py Host KilledHostRestarts)
+nodes_tests(full test_host.py Host KilledHostRestarts CrashingReplicaIsIsolated)
 nodes_tests(integration test_restore.py Restore RestoreUsers)
 nodes_tests(full test_budget.py Budget UnreadWatches UnreadScans IdleWatches ControllerFlood CancelledCalls RunnerMemory)
 nodes_tests(full test_fencing.py Fencing FencesDespiteRateLimit)

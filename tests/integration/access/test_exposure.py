@@ -16,7 +16,7 @@ from strangers import serves
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "support/python"))
 from checks import run_tests
-from node_layout import CONTROLLER_PORT, ENROLLMENT_PORT, FIRST_REPLICA_PORT
+from node_layout import CONTROLLER_PORT, ENROLLMENT_PORT, FIRST_REPLICA_PORT, TRUNK_PORT
 from nodes import SOURCE, wait_for
 
 BIN = Path(sys.argv[1]).resolve() / "bin"
@@ -162,7 +162,8 @@ class Exposure(unittest.TestCase):
         node = [BIN / "shardkv", "node", "--data=data", "--memory=1GiB", "--cpu-priority=0"]
         for flag in (f"--listen={HOST}", *listeners):
             self.check([*node, flag], {}, REFUSED)
-        kinds = {7400: "grpc", CONTROLLER_PORT: "grpc", FIRST_REPLICA_PORT: "grpc", 7580: "http", 7581: "http", 6379: "redis", 2379: "etcd"}
+        kinds = {7400: "grpc", CONTROLLER_PORT: "grpc", FIRST_REPLICA_PORT: "grpc", TRUNK_PORT: "grpc",
+                 7580: "http", 7581: "http", 6379: "redis", 2379: "etcd"}
         self.check([*node, f"--listen={HOST}", *listeners, "--insecure"], kinds, set(kinds))
         token = f"--token={secrets.token_hex(16)}"
         for insecure in BOTH:

@@ -100,6 +100,30 @@ class Host(NodesTest):
                     cluster.settle(3)
                     self.assertEqual(exits(machine), [(group, 128 + signal.SIGKILL) for group in GROUPS])
 
+    def test_CrashingReplicaIsIsolated(self):
+        with self.cluster() as cluster:
+            machine = create(cluster)[0]
+
+            def crash(group: int) -> dict[int, int]:
+                """Returns the process of each data replica, once they all run again."""
+                victim = machine.replicas()[group]
+                machine.signal_replica(group, signal.SIGABRT)
+                return wait_for(lambda: victim not in (pids := {one: machine.replicas().get(one, victim) for one in GROUPS}).values()
+                                and pids, "the node restarts the replicas")
+
+            with cluster.load():
+                isolated = crash(1)
+                self.assertEqual(len(set(isolated.values())), len(GROUPS))
+                self.assertIsNone(machine.host_pid())
+                restarted = crash(1)
+                self.assertEqual([group for group in GROUPS if restarted[group] != isolated[group]], [1])
+                cluster.settle(3)
+                self.assertGreater(metric(machine, "raft_term", 1), 0)
+                wait_for(lambda: {machine.replicas().get(group, 0) for group in GROUPS} == {machine.host_pid()},
+                         "the replicas return to the host", 180)
+                cluster.settle(3)
+            self.assertEqual(exits(machine), [(group, 128 + signal.SIGABRT) for group in (1, *GROUPS)])
+
 
 if __name__ == "__main__":
     main()

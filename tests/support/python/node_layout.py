@@ -14,9 +14,9 @@ from processes import is_alive
 from servers import CONTROLLERS
 from waiting import wait_until
 
-NODE_PORT, ENROLLMENT_PORT, CONTROLLER_PORT, FIRST_REPLICA_PORT, LAST_PORT = 7400, 7401, 7402, 7403, 7449
+NODE_PORT, ENROLLMENT_PORT, CONTROLLER_PORT, FIRST_REPLICA_PORT, TRUNK_PORT = 7400, 7401, 7402, 7403, 7449
 # For firewall rules. The replicas include the controller.
-ALL_PORTS, REPLICA_PORTS = f"{NODE_PORT}-{LAST_PORT}", f"{CONTROLLER_PORT}-{LAST_PORT}"
+ALL_PORTS, REPLICA_PORTS = f"{NODE_PORT}-{TRUNK_PORT}", f"{CONTROLLER_PORT}-{TRUNK_PORT}"
 
 
 def _children(pid: int) -> dict[int, list[str]]:

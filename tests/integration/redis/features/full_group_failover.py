@@ -36,9 +36,9 @@ class GroupFailover(NodeGatewayTest):
         wait_for(lambda: client("XLEN", "jobs") == 0, "the user has access")
 
         def kill(pids):
-            for pid in pids:
+            for pid in set(pids):
                 os.kill(pid, signal.SIGKILL)
-            wait_for(lambda: sum(len({*cluster[n].replicas().values()} - {*pids}) for n in (1, 2, 3)) == 3 * len(leaders),
+            wait_for(lambda: sum(pid not in pids for n in (1, 2, 3) for pid in cluster[n].replicas().values()) == 3 * len(leaders),
                      "the nodes restart their replicas")
             leaders[:] = self.find_leaders()  # in advance, so that the next kill comes while entries are in flight
 

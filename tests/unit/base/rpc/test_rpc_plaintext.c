@@ -137,6 +137,10 @@ static void test_plaintext_is_allowed_while_allows_exceed_forbids(void **state)
     rpc_plaintext_allow(rpc);
     rpc_plaintext_forbid(rpc);
     assert_true(rpc_server_accepts_plaintext(fixture.secure.server));
+    rpc_server_refuse_plaintext(fixture.secure.server, true);
+    assert_false(rpc_server_accepts_plaintext(fixture.secure.server));
+    rpc_server_refuse_plaintext(fixture.secure.server, false);
+    assert_true(rpc_server_accepts_plaintext(fixture.secure.server));
     rpc_plaintext_forbid(rpc);
     assert_false(rpc_server_accepts_plaintext(fixture.secure.server));
 }
