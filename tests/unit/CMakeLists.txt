@@ -48,7 +48,7 @@ set(full test_store_damage test_rpc_accounts)
 # These files replace functions or register metrics for the whole program, so each has its own. So has a file that defines __wrap_.
 set(alone test_rpc_grpc test_rpc_room test_server_notify test_store test_store_damage test_store_disk_errors test_store_space
     test_store_scopes
-    test_controller_plan test_metrics)
+    test_controller_plan test_metrics test_scope)
 # A file runs under the thread sanitizer if it creates threads, itself or through a fixture.
 set(creates_threads "pthread_create|thread_start|routine_create|rpc_create|worker_create|node_create|exporter_open|row_readers|warms_cache"
     "write_buffer_open|server_unlink_gently"
@@ -138,7 +138,8 @@ unit_tests(raft/core test-raft-pump)
 unit_tests(raft/wal test-wal-fixture)
 unit_tests(raft/replica test-node-harness server)
 unit_tests(raft/runtime test-node-fixture)
-unit_tests(server server)
+unit_tests(raft/runtime/scheduler raft-runtime test-rpc-world)
+unit_tests(server server ALSO host)
 unit_tests(base/interpose server test-rpc-world)
 unit_tests(server/monitor server-monitor test-rpc-world)
 unit_tests(node node)
@@ -177,6 +178,8 @@ target_link_options(test_grants PRIVATE -Wl,--wrap=clock_system,--wrap=rpc_strea
     -Wl,--wrap=rpc_stream_user,--wrap=rpc_stream_rest,--wrap=rpc_stream_finish,--wrap=rpc_stream_send
     -Wl,--wrap=rpc_stream_caller,--wrap=auth_account)
 target_link_options(test_routine PRIVATE -Wl,--wrap=pthread_create,--wrap=condition_wait_until)
+target_link_options(test_rpc_growth PRIVATE -Wl,--wrap=clock_gettime)
+target_link_options(test_scheduler PRIVATE -Wl,--wrap=replica_jobs_run,--wrap=replica_jobs_run_shared)
 target_link_options(test_health PRIVATE -Wl,--wrap=node_status)
 target_link_options(test_gateway_writers PRIVATE -Wl,--wrap=node_members_level)
 target_link_options(test_redis_credentials PRIVATE

@@ -1,6 +1,6 @@
 /* The router against a small model of a cluster that does everything a real one may do to it:
  * leaders change, shards move, servers are behind, busy or deaf, connections break with batches
- * executed, not executed or executed later.
+ * executed, not executed or executed later. With most seeds, connections also change their carriers.
  *
  * The model keeps sessions per (shard, client) as real servers do. Every append adds its own number
  * to a key's value, so at the end the values say how often each was executed: once if DONE, never
@@ -57,6 +57,7 @@ struct event {
 struct model {
     struct fixture fixture;
     struct rng rng;
+    uint64_t carrier_count; /* that connections choose from; 0: they have none */
     uint64_t owners[SHARDS];
     uint64_t serves_from_ns[SHARDS]; /* moving until then */
     uint64_t config_number;
@@ -231,6 +232,10 @@ static void happen(struct model *model, struct event *event)
         break;
     case EVENT_ANSWER: {
         struct blob *blob = blob_copy(buf_view(&now.bytes));
+        if (model->carrier_count > 0 && rng_chance(&model->rng, 1, 8)) {
+            router_set_carrier(fixture->router, now.connection,
+                               rng_below(&model->rng, model->carrier_count + 1));
+        }
         router_reply(fixture->router, now.connection, blob_view(blob), blob, fixture->now_ns);
         blob_unref(blob);
         break;
@@ -449,6 +454,7 @@ static void run_seed(uint64_t seed)
     model->fixture = fixture_make_with(options);
     memcpy(model->owners, fixture_owners, sizeof(model->owners));
     model->config_number = 1;
+    model->carrier_count = seed % 3;
     while (model->submitted < COMMANDS) {
         uint64_t burst = rng_chance(&model->rng, 1, 10) ? rng_below(&model->rng, 60) : 1;
         for (; burst > 0 && model->submitted < COMMANDS; burst--) {

@@ -1,0 +1,287 @@
+/* Batches for groups that share a carrier leave in waves (client/router/router_waves.c). */
+#include "router_fixture.h"
+
+enum { CARRIER = 7, OTHER_CARRIER = 8, LOAD = 16, FULL_BYTES = 4096, WAVE_MAX_MS = 5 };
+enum { NONE = 0, FIRST = 1, SECOND = 2, BOTH = FIRST | SECOND }; /* group IDs, and sets of them */
+
+static struct fixture fixture;
+static struct flight flights[SECOND + 1]; /* the newest batch of each group */
+
+static uint32_t shard_of(uint32_t group)
+{
+    return group == FIRST ? 0 : 4;
+}
+
+static void put(uint32_t group, uint32_t count)
+{
+    for (uint32_t i = 0; i < count; i++) {
+        submit(&fixture, OP_PUT, shard_of(group));
+    }
+}
+
+/* Takes all batches, and returns the groups that got one. */
+static uint32_t take_batches(void)
+{
+    uint32_t groups = NONE;
+    struct router_batch batch;
+    while (router_next_batch(fixture.router, fixture.now_ns, &batch)) {
+        uint32_t group = strncmp(batch.address, "127.0.0.1:1", 11) == 0 ? FIRST : SECOND;
+        groups |= group;
+        flight_end(&flights[group]);
+        flights[group].batch = batch;
+        take_apart(&flights[group]);
+    }
+    router_check(fixture.router);
+    return groups;
+}
+
+static void answer(uint32_t group)
+{
+    answer_all(&fixture, &flights[group], 0);
+    for (uint32_t i = 0; i < flights[group].count; i++) {
+        struct router_completion completion;
+        assert_true(router_next_completion(fixture.router, &completion));
+        assert_int_equal(completion.outcome, OUTCOME_DONE);
+        blob_unref(completion.owner);
+    }
+}
+
+static void set_carrier(uint32_t group, uint64_t carrier_id)
+{
+    router_set_carrier(fixture.router, flights[group].batch.connection, carrier_id);
+}
+
+/* Both groups are idle, and their connections share CARRIER. */
+static int setup(void **)
+{
+    struct router_options options = router_options_default();
+    options.batch_bytes_full = FULL_BYTES;
+    fixture = fixture_make_with(options);
+    router_set_read_policy(fixture.router, ROUTER_READ_LEADER);
+    put(FIRST, 1);
+    put(SECOND, 1);
+    assert_int_equal(take_batches(), BOTH);
+    for (uint32_t group = FIRST; group <= SECOND; group++) {
+        set_carrier(group, CARRIER);
+        answer(group);
+    }
+    assert_int_equal(take_batches(), NONE);
+    return 0;
+}
+
+/* Most tests leave a wave in flight, so that the leak sanitizer checks router_destroy. */
+static int teardown(void **)
+{
+    flight_end(&flights[FIRST]);
+    flight_end(&flights[SECOND]);
+    router_destroy(fixture.router);
+    return 0;
+}
+
+/* The first group answers a wave after 1 ms and gets a new command. The second has not answered. */
+static void answer_half_a_wave(uint32_t second_count)
+{
+    put(FIRST, 1);
+    put(SECOND, second_count);
+    assert_int_equal(take_batches(), BOTH);
+    advance(&fixture, MS);
+    answer(FIRST);
+    put(FIRST, 1);
+}
+
+static void hold_first_group(void)
+{
+    answer_half_a_wave(LOAD);
+    assert_int_equal(take_batches(), NONE);
+}
+
+static void expect_first_group_held_for(uint64_t wait_ns)
+{
+    assert_int_equal(take_batches(), NONE);
+    assert_int_equal(router_wake_ns(fixture.router), fixture.now_ns + wait_ns);
+    advance(&fixture, wait_ns - 1);
+    assert_int_equal(take_batches(), NONE);
+    advance(&fixture, 1);
+    assert_int_equal(take_batches(), FIRST);
+}
+
+static void test_next_wave_leaves_when_the_last_is_answered(void **)
+{
+    hold_first_group();
+    put(FIRST, 2);
+    put(SECOND, LOAD);
+    assert_int_equal(take_batches(), NONE);
+    answer(SECOND);
+    assert_int_equal(take_batches(), BOTH);
+    assert_int_equal(flights[FIRST].count, 3);
+    assert_int_equal(flights[SECOND].count, LOAD);
+    assert_true(router_wake_ns(fixture.router) > fixture.now_ns + (WAVE_MAX_MS * MS));
+}
+
+static void test_silent_group_delays_one_wave_by_the_time_of_its_first_reply(void **)
+{
+    answer_half_a_wave(LOAD);
+    expect_first_group_held_for(MS);
+    for (int i = 0; i < 3; i++) {
+        advance(&fixture, MS);
+        answer(FIRST);
+        put(FIRST, 1);
+        assert_int_equal(take_batches(), FIRST);
+    }
+}
+
+static void test_wave_without_a_reply_ends_at_the_limit(void **)
+{
+    put(SECOND, LOAD);
+    assert_int_equal(take_batches(), SECOND);
+    advance(&fixture, MS);
+    put(FIRST, 1);
+    expect_first_group_held_for((WAVE_MAX_MS - 1) * MS);
+}
+
+static void test_slow_first_reply_does_not_extend_the_limit(void **)
+{
+    put(FIRST, 1);
+    put(SECOND, LOAD);
+    assert_int_equal(take_batches(), BOTH);
+    advance(&fixture, (WAVE_MAX_MS - 1) * MS);
+    answer(FIRST);
+    put(FIRST, 1);
+    expect_first_group_held_for(MS);
+}
+
+static void test_late_reply_does_not_end_a_newer_wave(void **)
+{
+    answer_half_a_wave(LOAD);
+    put(FIRST, LOAD);
+    expect_first_group_held_for(MS);
+    answer(SECOND);
+    put(SECOND, 1);
+    assert_int_equal(take_batches(), NONE);
+    answer(FIRST);
+    assert_int_equal(take_batches(), SECOND);
+}
+
+static void test_light_load_is_not_held(void **)
+{
+    answer_half_a_wave(LOAD - 2);
+    assert_int_equal(take_batches(), FIRST);
+}
+
+static void test_hold_begins_at_the_load_threshold(void **)
+{
+    answer_half_a_wave(LOAD - 1);
+    assert_int_equal(take_batches(), NONE);
+}
+
+static void test_connections_without_a_carrier_are_not_held(void **)
+{
+    set_carrier(FIRST, 0);
+    set_carrier(SECOND, 0);
+    answer_half_a_wave(LOAD);
+    assert_int_equal(take_batches(), FIRST);
+}
+
+static void test_wave_of_another_carrier_holds_nothing(void **)
+{
+    set_carrier(SECOND, OTHER_CARRIER);
+    answer_half_a_wave(LOAD);
+    assert_int_equal(take_batches(), FIRST);
+}
+
+static void test_wave_of_writes_holds_no_read(void **)
+{
+    hold_first_group();
+    assert_int_equal(submit_for(&fixture, OP_GET, shard_of(FIRST), "", NS_PER_S), 0);
+    assert_int_equal(take_batches(), FIRST);
+    assert_true(flights[FIRST].batch.reads);
+}
+
+static void test_full_batch_is_not_held(void **)
+{
+    char value[FULL_BYTES + 1] = {};
+    memset(value, 'v', FULL_BYTES);
+    hold_first_group();
+    assert_int_equal(submit_for(&fixture, OP_PUT, shard_of(FIRST), value, NS_PER_S), 0);
+    assert_int_equal(take_batches(), FIRST);
+}
+
+static void test_lost_connection_releases_the_waiting_group(void **)
+{
+    hold_first_group();
+    router_connection_lost(fixture.router, flights[SECOND].batch.connection, fixture.now_ns);
+    assert_true(take_batches() & FIRST);
+}
+
+static void test_unsent_batch_releases_the_waiting_group(void **)
+{
+    hold_first_group();
+    router_batch_not_sent(fixture.router, flights[SECOND].batch.id, fixture.now_ns);
+    assert_true(take_batches() & FIRST);
+}
+
+static void test_waiting_group_that_changes_its_carrier_is_released(void **)
+{
+    hold_first_group();
+    set_carrier(FIRST, OTHER_CARRIER);
+    assert_int_equal(take_batches(), FIRST);
+}
+
+static void test_carrier_without_connections_leaves_no_timer(void **)
+{
+    hold_first_group();
+    set_carrier(SECOND, 0);
+    (void)take_batches();
+    set_carrier(FIRST, 0);
+    (void)take_batches();
+    assert_true(router_wake_ns(fixture.router) > fixture.now_ns + (WAVE_MAX_MS * MS));
+    answer(FIRST);
+    answer(SECOND);
+}
+
+static void test_unknown_connection_changes_no_carrier(void **)
+{
+    hold_first_group();
+    router_set_carrier(fixture.router, UINT64_MAX, CARRIER);
+    router_set_carrier(fixture.router, UINT64_MAX, OTHER_CARRIER);
+    expect_first_group_held_for(MS);
+}
+
+static void test_expiring_everything_clears_the_timer_of_a_wave(void **)
+{
+    hold_first_group();
+    router_expire_all(fixture.router);
+    struct router_completion completion;
+    uint32_t count = 0;
+    for (; router_next_completion(fixture.router, &completion); count++) {
+        blob_unref(completion.owner);
+    }
+    assert_int_equal(count, LOAD + 1);
+    take_none(&fixture);
+    assert_int_equal(router_wake_ns(fixture.router), UINT64_MAX);
+}
+
+int main(void)
+{
+#define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
+    const struct CMUnitTest tests[] = {
+        TEST(test_next_wave_leaves_when_the_last_is_answered),
+        TEST(test_silent_group_delays_one_wave_by_the_time_of_its_first_reply),
+        TEST(test_wave_without_a_reply_ends_at_the_limit),
+        TEST(test_slow_first_reply_does_not_extend_the_limit),
+        TEST(test_late_reply_does_not_end_a_newer_wave),
+        TEST(test_light_load_is_not_held),
+        TEST(test_hold_begins_at_the_load_threshold),
+        TEST(test_connections_without_a_carrier_are_not_held),
+        TEST(test_wave_of_another_carrier_holds_nothing),
+        TEST(test_wave_of_writes_holds_no_read),
+        TEST(test_full_batch_is_not_held),
+        TEST(test_lost_connection_releases_the_waiting_group),
+        TEST(test_unsent_batch_releases_the_waiting_group),
+        TEST(test_waiting_group_that_changes_its_carrier_is_released),
+        TEST(test_carrier_without_connections_leaves_no_timer),
+        TEST(test_unknown_connection_changes_no_carrier),
+        TEST(test_expiring_everything_clears_the_timer_of_a_wave),
+    };
+    return cmocka_run_group_tests(tests, nullptr, nullptr);
+}
