@@ -261,6 +261,13 @@ static void test_expiring_everything_clears_the_timer_of_a_wave(void **)
     assert_int_equal(router_wake_ns(fixture.router), UINT64_MAX);
 }
 
+static void test_busy_group_that_changes_its_carrier_releases_the_waiting_one(void **)
+{
+    hold_first_group();
+    set_carrier(SECOND, OTHER_CARRIER);
+    assert_int_equal(take_batches(), FIRST);
+}
+
 int main(void)
 {
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
@@ -282,6 +289,7 @@ int main(void)
         TEST(test_carrier_without_connections_leaves_no_timer),
         TEST(test_unknown_connection_changes_no_carrier),
         TEST(test_expiring_everything_clears_the_timer_of_a_wave),
+        TEST(test_busy_group_that_changes_its_carrier_releases_the_waiting_one),
     };
     return cmocka_run_group_tests(tests, nullptr, nullptr);
 }

@@ -121,6 +121,14 @@ static void test_tls_record_is_held_only_with_the_size_of_window_updates(void **
     }
 }
 
+static void test_other_frame_with_the_size_of_window_updates_is_not_held(void **)
+{
+    const uint8_t message[2 * UPDATE_BYTES] = {0, 0, 17, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 12};
+    const uint8_t reset[UPDATE_BYTES] = {0, 0, 4, 3, 0, 0, 0, 0, 1, 0, 0, 0, 8};
+    assert_false(is_held(always, message, sizeof(message)));
+    assert_false(is_held(always, reset, sizeof(reset)));
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -128,6 +136,7 @@ int main(void)
         cmocka_unit_test(test_window_update_is_held_only_while_it_may_wait),
         cmocka_unit_test(test_window_update_with_another_frame_is_not_held),
         cmocka_unit_test(test_tls_record_is_held_only_with_the_size_of_window_updates),
+        cmocka_unit_test(test_other_frame_with_the_size_of_window_updates_is_not_held),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

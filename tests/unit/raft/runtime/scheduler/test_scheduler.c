@@ -317,6 +317,17 @@ static void test_due_round_runs_without_a_notification(void **)
     gate_wait(&members[1].rounds, 6);
 }
 
+/* As when a follower with a distant election deadline becomes the leader. */
+static void test_round_on_the_rpc_thread_can_advance_its_deadline(void **)
+{
+    start_members(1);
+    post_from_rpc(""); /* the scheduler's thread goes to sleep meanwhile */
+    uint64_t round_count = gate_count(&members[0].rounds);
+    members[0].timed_count = 1;
+    post_from_rpc("0");
+    gate_wait(&members[0].rounds, round_count + 2);
+}
+
 static void test_ended_member_gets_no_round(void **)
 {
     start_members(2);
@@ -497,6 +508,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         TEST(test_notification_during_a_round_causes_another_afterwards),
         TEST(test_due_round_runs_without_a_notification),
+        TEST(test_round_on_the_rpc_thread_can_advance_its_deadline),
         TEST(test_ended_member_gets_no_round),
         TEST(test_notification_during_the_last_round_causes_no_other),
         TEST(test_member_gets_no_round_before_its_start),
