@@ -21,7 +21,8 @@ static _Thread_local struct {
     bool held[SOCKETS_MAX];
 } burst;
 
-enum { WINDOW_UPDATE_BYTES = 13, TLS_RECORD_OVERHEAD_BYTES = 22 };
+enum { WINDOW_UPDATE_BYTES = 13, WINDOW_UPDATE_TYPE = 8, TLS_RECORD_OVERHEAD_BYTES = 22 };
+enum { FRAME_TYPE_OFFSET = 3 };
 
 static bool (*update_may_wait)(void);
 
@@ -39,9 +40,15 @@ static bool is_idle_update(const struct msghdr *message)
     for (size_t i = 0; i < message->msg_iovlen; i++) {
         size += message->msg_iov[i].iov_len;
     }
-    /* A short HTTP/2 frame begins with a zero byte, and a TLS record does not. */
-    if (size > TLS_RECORD_OVERHEAD_BYTES && *(const uint8_t *)message->msg_iov[0].iov_base != 0) {
+    if (size == 0 || message->msg_iov[0].iov_len <= FRAME_TYPE_OFFSET) {
+        return false;
+    }
+    /* A short HTTP/2 frame begins with a zero byte. A TLS record does not, and shows only its size. */
+    const uint8_t *head = message->msg_iov[0].iov_base;
+    if (head[0] != 0) {
         size -= TLS_RECORD_OVERHEAD_BYTES;
+    } else if (head[FRAME_TYPE_OFFSET] != WINDOW_UPDATE_TYPE) {
+        return false;
     }
     /* For the stream, and perhaps for the connection. */
     return size == WINDOW_UPDATE_BYTES || size == 2 * WINDOW_UPDATE_BYTES;

@@ -90,6 +90,7 @@ static void lose(struct router *router, struct endpoint *endpoint, int error, bo
         router__group_declined(router, group, batch->leader_epoch, "", now_ns);
         all_again(router, batch, error, maybe_executed, now_ns);
     }
+    router__carrier_leave(router, endpoint);
     router__rehome(router, now_ns);
     router__endpoint_unref(router, endpoint);
 }

@@ -22,6 +22,9 @@ void router__carrier_leave(struct router *router, struct endpoint *endpoint)
     if (carrier == nullptr) {
         return;
     }
+    for (size_t kind = 0; kind < sizeof(carrier->waves) / sizeof(carrier->waves[0]); kind++) {
+        carrier->waves[kind].flying = 0; /* its batches no longer count here when they end */
+    }
     router__carrier_release(router, carrier);
     if (--carrier->references == 0) {
         free(carrier);

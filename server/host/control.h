@@ -33,7 +33,8 @@ struct host_message {
 int host_message_send(int socket, const char *verb, uint64_t group_id, uint64_t id,
                       char *const *arguments) MUST_USE;
 /* gives *out. It does not block. ERR_NOT_FOUND: none waits. ERR_PROTOCOL: one was malformed, and is
- * dropped. ERR_UNAVAILABLE: the other end has closed the socket. */
+ * dropped. ERR_UNAVAILABLE: the other end has closed the socket, or has sent an empty message,
+ * which the kernel reports in the same way. */
 int host_message_receive(int socket, struct host_message *out) MUST_USE;
 void host_message_deinit(struct host_message *message);
 

@@ -36,11 +36,18 @@ void scheduler__make_ready(struct scheduler_member *member)
     scheduler->ready_count++;
 }
 
-void scheduler__wake_if_ready(struct scheduler *scheduler)
+static void wake(struct scheduler *scheduler)
 {
-    if (scheduler->ready_count > 0 && !scheduler->is_woken) {
+    if (!scheduler->is_woken) {
         scheduler->is_woken = true;
         pthread_cond_signal(&scheduler->woken);
+    }
+}
+
+void scheduler__wake_if_ready(struct scheduler *scheduler)
+{
+    if (scheduler->ready_count > 0) {
+        wake(scheduler);
     }
 }
 
@@ -81,6 +88,9 @@ static void run_first_ready(struct scheduler *scheduler, struct lane_list *claim
     member->is_running = false;
     member->due_ns = round.due_ns;
     member->has_ended = round.has_ended;
+    if (!member->has_ended && member->due_ns < scheduler->wake_ns) {
+        wake(scheduler);
+    }
     lanes__submit(member, &round, claimed);
     if (member->has_ended) {
         pthread_cond_broadcast(&scheduler->member_ended);
@@ -132,8 +142,7 @@ static uint64_t check_deadlines(struct scheduler *scheduler)
         uint64_t now_ns = clock_now_ns(member->options.clock);
         if (member->due_ns <= now_ns) {
             scheduler__make_ready(member);
-            /* Another thread may run that round, and it wakes nobody for the next deadline. */
-            member->due_ns = now_ns + member->options.tick_ns;
+            member->due_ns = UINT64_MAX; /* until that round has run */
         }
         next_ns = min_of(next_ns, member->due_ns);
     }
@@ -148,6 +157,7 @@ static void *thread_main(void *context)
         uint64_t deadline_ns = check_deadlines(scheduler);
         if (scheduler->ready_count == 0) {
             scheduler->is_woken = false;
+            scheduler->wake_ns = deadline_ns;
             (void)condition_wait_until(&scheduler->woken, &scheduler->mutex, deadline_ns);
             continue;
         }

@@ -62,6 +62,7 @@ struct scheduler {
     pthread_cond_t woken;
     pthread_cond_t member_ended;
     bool is_woken;
+    uint64_t wake_ns; /* until when its thread sleeps, unless `is_woken` */
     bool is_stopping;
     ARRAY(struct scheduler_member *) members;
     struct scheduler_member *first_ready;

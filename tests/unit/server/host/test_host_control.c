@@ -113,14 +113,6 @@ static void test_malformed_message_is_dropped_alone(void **)
     expect_error(ERR_NOT_FOUND);
 }
 
-static void test_empty_message_is_not_a_closed_socket(void **)
-{
-    send_raw(RAW(""));
-    assert_int_equal(send_stop(1), 0);
-    expect_error(ERR_PROTOCOL);
-    expect_stop(1);
-}
-
 static void test_closed_socket_is_reported_after_its_last_message(void **)
 {
     assert_int_equal(send_stop(1), 0);
@@ -156,7 +148,6 @@ int main(void)
         TEST(test_round_trip_keeps_every_word),
         TEST(test_format_is_stable),
         TEST(test_malformed_message_is_dropped_alone),
-        TEST(test_empty_message_is_not_a_closed_socket),
         TEST(test_closed_socket_is_reported_after_its_last_message),
         TEST(test_full_socket_refuses_a_message_and_keeps_the_others),
     };
