@@ -169,8 +169,10 @@ void host_process_poll(struct host_process *host)
     for (size_t i = 0; has_died && i < host->replicas.count; i++) {
         struct started_replica *replica = &host->replicas.items[i];
         if (!replica->has_exited) {
-            *replica = (struct started_replica){
-                .name = replica->name, .has_exited = true, .exit = {child_exit_code(status), is_crash(status)}};
+            *replica =
+                (struct started_replica){.name = replica->name,
+                                         .has_exited = true,
+                                         .exit = {child_exit_code(status), is_crash(status)}};
         }
     }
     host->pid = has_died ? 0 : host->pid;
@@ -182,7 +184,8 @@ void host_process_poll(struct host_process *host)
     }
 }
 
-bool host_process_take_exit(struct host_process *host, struct replica_name name, struct hosted_exit *out)
+bool host_process_take_exit(struct host_process *host, struct replica_name name,
+                            struct hosted_exit *out)
 {
     struct started_replica *replica = find(host, name);
     if (replica == nullptr || !replica->has_exited) {

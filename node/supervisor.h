@@ -37,7 +37,7 @@ struct replica_status {
     uint32_t port_offset;
     bool is_running;
     bool is_hosted; /* its last run was in the replica host */
-    int exit_code; /* of its last run, or 128 plus the signal */
+    int exit_code;  /* of its last run, or 128 plus the signal */
     uint64_t disk_bytes;
 };
 

@@ -29,9 +29,8 @@ void rpc_plaintext_forbid(struct rpc *rpc)
 
 bool rpc_server_accepts_plaintext(const struct rpc_server *server)
 {
-    return server->rpc->tls == NULL ||
-           (!server->refuses_plaintext &&
-            rpc__routes_allow_plaintext(rpc__tls_routes(server->rpc)));
+    return server->rpc->tls == NULL || (!server->refuses_plaintext &&
+                                        rpc__routes_allow_plaintext(rpc__tls_routes(server->rpc)));
 }
 
 void rpc_server_refuse_plaintext(struct rpc_server *server, bool refuses)

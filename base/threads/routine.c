@@ -13,8 +13,8 @@
 #include "base/bytes.h"
 #include "base/log.h"
 #include "base/min_max.h"
-#include "base/threads/scope.h"
 #include "base/threads/condition.h"
+#include "base/threads/scope.h"
 #include "base/threads/thread.h"
 
 #include <stdlib.h>

@@ -62,8 +62,8 @@ struct node_options {
     uint64_t entry_bytes_max;
     /* flush the state machine and compact once the log is this long; default 64 MiB */
     uint64_t flush_log_bytes;
-    uint64_t segment_bytes;   /* of the log; default 16 MiB */
-    uint64_t cache_bytes_max; /* log entries in memory; default 8 MiB */
+    uint64_t segment_bytes;        /* of the log; default 16 MiB */
+    uint64_t cache_bytes_max;      /* log entries in memory; default 8 MiB */
     struct shared_log *shared_log; /* may be NULL; must outlive the replica */
     const struct clock *clock;
     const struct vfs *vfs;

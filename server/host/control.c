@@ -54,8 +54,8 @@ int host_message_receive(int socket, struct host_message *out)
     if (size <= 0) {
         return size < 0 && errno == EAGAIN ? ERR_NOT_FOUND : ERR_UNAVAILABLE;
     }
-    bool is_whole = recv(socket, buf_reserve(&out->text, (size_t)size), (size_t)size,
-                         MSG_DONTWAIT) == size;
+    bool is_whole =
+        recv(socket, buf_reserve(&out->text, (size_t)size), (size_t)size, MSG_DONTWAIT) == size;
     out->text.size = (size_t)size;
     if (!is_whole || !split(out)) {
         host_message_deinit(out);

@@ -37,7 +37,7 @@ struct replica_host {
     struct server_settings settings;
     struct host_resources resources;
     struct rpc_server *trunk_server;
-    int signals; /* a signalfd */
+    int signals;      /* a signalfd */
     uint64_t stop_ns; /* when it was asked to stop; 0: it was not */
     ARRAY(struct hosted *) replicas;
 };

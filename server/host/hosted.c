@@ -2,8 +2,8 @@
 #include "server/host/hosted.h"
 
 #include "base/assert.h"
-#include "base/threads/scope.h"
 #include "base/threads/condition.h"
+#include "base/threads/scope.h"
 #include "base/threads/thread.h"
 
 #include <inttypes.h>

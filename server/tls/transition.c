@@ -30,7 +30,7 @@ struct tls_transition {
 
     /* Only the thread uses these while it runs. */
     struct tls_policy policy;
-    bool allows_plaintext; /* the process accepts it while any of its replicas does */
+    bool allows_plaintext;  /* the process accepts it while any of its replicas does */
     char *plaintext_server; /* found by the last survey, or NULL */
 
     pthread_mutex_t lock;

@@ -9,8 +9,8 @@
 #include "base/assert.h"
 #include "base/mutant.h"
 #include "base/rpc/bundle/bundle.h"
-#include "base/threads/scope.h"
 #include "base/threads/routine.h"
+#include "base/threads/scope.h"
 
 #define INLINE_NS (500 * NS_PER_US)
 

@@ -4,9 +4,9 @@
 #include "base/assert.h"
 #include "base/min_max.h"
 #include "base/rpc/bundle/bundle.h"
-#include "base/threads/scope.h"
 #include "base/threads/condition.h"
 #include "base/threads/routine.h"
+#include "base/threads/scope.h"
 #include "base/threads/thread.h"
 
 #include <stdlib.h>

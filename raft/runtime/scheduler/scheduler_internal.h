@@ -26,10 +26,10 @@ struct lane {
     struct scheduler_member *member;
     enum replica_worker worker;
     struct routine *routine; /* runs this lane, and those that follow it by `next` */
-    struct job_list jobs; /* that wait */
+    struct job_list jobs;    /* that wait */
     bool is_claimed;
-    bool may_block;              /* as of the member's last round */
-    struct lane *next;           /* belongs to its holder */
+    bool may_block;    /* as of the member's last round */
+    struct lane *next; /* belongs to its holder */
     _Atomic uint64_t slow_until_ns;
 };
 

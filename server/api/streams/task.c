@@ -3,8 +3,8 @@
 
 #include "base/assert.h"
 #include "base/min_max.h"
-#include "base/threads/scope.h"
 #include "base/threads/routine.h"
+#include "base/threads/scope.h"
 #include "client/caller.h"
 #include "client/embedded.h"
 #include "server/api/status.h"
@@ -55,7 +55,7 @@ struct api_streams {
     struct budget slots[SLOT_KINDS];
     struct budget blocking_threads;
 
-    pthread_mutex_t mutex; /* guards the rest */
+    pthread_mutex_t mutex;  /* guards the rest */
     pthread_cond_t drained; /* `all` is empty */
     struct task_list all;
     struct task_list deferred; /* their accounts have no blocking thread left */

@@ -20,11 +20,11 @@
 #define TICK_NS (100 * NS_PER_MS)
 
 enum {
-    IDLE_TICKS = 10,         /* between adjustments while the resident set does not grow */
-    QUIET_TICKS = 50,        /* the same while the process is idle */
-    IDLE_CPU_SHARE = 50,     /* a process that uses less of one core is idle */
-    GROWTH_BYTES = 1 << 20,  /* that cause an adjustment at once */
-    PEAK_DECAY_TICKS = 512,  /* slow, so that each flush does not evict rows again */
+    IDLE_TICKS = 10,        /* between adjustments while the resident set does not grow */
+    QUIET_TICKS = 50,       /* the same while the process is idle */
+    IDLE_CPU_SHARE = 50,    /* a process that uses less of one core is idle */
+    GROWTH_BYTES = 1 << 20, /* that cause an adjustment at once */
+    PEAK_DECAY_TICKS = 512, /* slow, so that each flush does not evict rows again */
     CLOSING_CACHE_BYTES = 1 << 20,
     TRIM_INTERVAL_TICKS = 20 /* trimming the heap blocks allocations */
 };
@@ -80,14 +80,16 @@ static void adjust(void)
     int64_t spare_bytes = system_memory_read("").spare_bytes;
     uint64_t cache_bytes = 0;
     struct memory_governor *governor;
-    LIST_FOREACH(governor, &process.governors, link) {
+    LIST_FOREACH(governor, &process.governors, link)
+    {
         cache_bytes += measure_caches(governor);
     }
     uint64_t resident = system_memory_resident_bytes();
     if (resident > cache_bytes + process.other_bytes) {
         process.other_bytes = resident - cache_bytes;
     }
-    LIST_FOREACH(governor, &process.governors, link) {
+    LIST_FOREACH(governor, &process.governors, link)
+    {
         uint64_t budget = governor->plan.sizes.budget_bytes;
         governor->usage.other_bytes = (uint64_t)share_of((int64_t)process.other_bytes, budget);
         governor->usage.spare_bytes = share_of(spare_bytes, budget);
@@ -107,7 +109,8 @@ static void rebalance(void)
 {
     process.budget_bytes = 0;
     const struct memory_governor *governor;
-    LIST_FOREACH(governor, &process.governors, link) {
+    LIST_FOREACH(governor, &process.governors, link)
+    {
         process.budget_bytes += governor->plan.sizes.budget_bytes;
     }
     budget_set_limit(budget_client_memory(), memory_plan_client_bytes(process.budget_bytes));

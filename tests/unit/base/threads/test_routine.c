@@ -3,8 +3,8 @@
 #include "support/base_test.h"
 
 #include "base/log.h"
-#include "base/threads/scope.h"
 #include "base/threads/routine.h"
+#include "base/threads/scope.h"
 #include "base/threads/worker.h"
 
 #include <errno.h>
