@@ -13,6 +13,7 @@
 #include "base/assert.h"
 #include "base/clock.h"
 #include "base/metrics.h"
+#include "base/threads/scope.h"
 #include "base/threads/thread.h"
 #include "shardkv/store/store_rocksdb_internal.h"
 
@@ -90,7 +91,9 @@ static unsigned char pass_row(void *context, int level, const char *key, size_t 
     struct merge *merge = context;
     merge->bytes += key_size + value_size;
     if (merge->bytes >= SLICE_BYTES) {
+        struct scope *outer = scope_enter(merge->db->scope); /* RocksDB's threads have none */
         end_slice(merge);
+        (void)scope_enter(outer);
     }
     *changed = 0;
     return 0; /* it stays */

@@ -8,6 +8,7 @@
 #include "base/limits/budget.h"
 #include "base/limits/port_gate.h"
 #include "base/min_max.h"
+#include "base/threads/scope.h"
 #include "server/monitor/http/http_tls.h"
 
 #include <errno.h>
@@ -35,6 +36,7 @@ enum {
 struct http_server {
     struct http_options options; /* `address` and `tls` are valid only during http_open */
     struct MHD_Daemon *daemon;
+    struct scope *scope;  /* of http_open's caller; the daemon's threads do not inherit it */
     struct http_tls *tls; /* NULL: plaintext */
     bool listens_on_loopback;
     struct port_gate *gate;
@@ -194,6 +196,7 @@ static enum MHD_Result on_request(void *context, struct MHD_Connection *connecti
     (void)version;
     (void)body;
     struct http_server *server = context;
+    (void)scope_enter(server->scope);
     static char seen;
     if (*state == NULL) {
         *state = &seen;
@@ -223,6 +226,7 @@ static void on_connection(void *context, struct MHD_Connection *connection, void
 {
     (void)state;
     struct http_server *server = context;
+    (void)scope_enter(server->scope);
     if (event != MHD_CONNECTION_NOTIFY_STARTED) {
         port_gate_remove(server->gate, socket_of(connection));
         return;
@@ -365,6 +369,7 @@ int http_open(const struct http_options *options, struct http_server **out)
     }
     struct http_server *server = mem_calloc(1, sizeof(*server));
     server->options = *options;
+    server->scope = scope_current();
     pthread_mutex_init(&server->serving, NULL);
     server->listens_on_loopback = is_loopback(listener);
     server->unsent = (struct budget)BUDGET_INITIALIZER(BUDGET_UNLIMITED);

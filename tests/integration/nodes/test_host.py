@@ -88,6 +88,15 @@ class Host(NodesTest):
                 self.assertEqual(machine.stop(), 0)
                 self.assertFalse(machine.shared_log_dir.exists(), "a stopped node's replicas are self-contained")
 
+    def test_EachReplicaHasItsCounters(self):
+        with self.cluster() as cluster:
+            machines = create(cluster)
+            with cluster.connect(reads="followers") as db:
+                def counting_groups() -> list[int]:
+                    db.get("key")
+                    return [group for group in GROUPS if any(metric(machine, "follower_read_total", group) for machine in machines)]
+                self.assertEqual(len(wait_for(counting_groups, "a follower counts the get")), 1)
+
     def test_KilledHostRestarts(self):
         with self.cluster() as cluster:
             machines = create(cluster)
