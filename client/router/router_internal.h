@@ -153,7 +153,6 @@ struct batch {
     struct command *commands[]; /* NULL: expired meanwhile */
 };
 
-/* One address in use: as a group's believed leader, or with batches flying. */
 /* See router_waves.c. */
 struct wave {
     uint64_t number;
@@ -168,6 +167,7 @@ struct carrier {
     struct wave waves[ROUTER_KINDS];
 };
 
+/* One address in use: as a group's believed leader, or with batches flying. */
 struct endpoint {
     struct endpoint *next, *prev;
     uint64_t connection;

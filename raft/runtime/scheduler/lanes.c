@@ -121,7 +121,8 @@ static void run_next(struct lane *lane, bool is_inline)
     while (count < count_max && lane->jobs.first != nullptr) {
         jobs[count++] = pop_job(&lane->jobs);
     }
-    if (is_inline ? MUTANT(inline_job_overtaken) : MUTANT(inline_job_reordered)) {
+    if ((is_inline && MUTANT(inline_job_overtaken)) ||
+        (!is_inline && MUTANT(inline_job_reordered))) {
         lane->is_claimed = lane->jobs.first != nullptr;
     }
     pthread_mutex_unlock(&member->scheduler->mutex);
