@@ -31,6 +31,7 @@
 enum {
     SMALL_BYTES_MAX = 1024, /* a command or a few: with more, more is on its way to listen to */
     SHARED_BYTES_MAX = 128 * 1024, /* a larger write would delay the other replicas */
+    SHARED_ALONE_BYTES_MAX = 4096, /* without another replica, a second copy of more saves nothing */
 };
 
 struct held_frame {
@@ -508,6 +509,11 @@ static void settle_uncovered(struct replica *replica, struct replica_job *const 
     }
 }
 
+static void run_alone(struct replica *, struct replica_job *const *jobs, size_t count)
+{
+    replica__persist_run(jobs, count);
+}
+
 void replica_jobs_run_shared(struct replica_job *const *jobs, size_t count)
 {
     ASSERT_CMP(count, >, 0);
@@ -515,6 +521,14 @@ void replica_jobs_run_shared(struct replica_job *const *jobs, size_t count)
     for (size_t i = 0; i < count; i++) {
         ASSERT(jobs[i]->can_share);
         ASSERT(jobs[i]->replica->options.shared_log == log);
+    }
+    uint64_t bytes = 0;
+    for (size_t i = 0; i < count; i++) {
+        bytes += entries_bytes(&((struct persist_job *)jobs[i])->write);
+    }
+    if (jobs[0]->replica == jobs[count - 1]->replica && bytes > SHARED_ALONE_BYTES_MAX) {
+        for_each_replica(jobs, count, run_alone);
+        return;
     }
     struct scope *previous = scope_enter(NULL); /* the shared log belongs to the process */
     for_each_replica(jobs, count, write_and_add);
