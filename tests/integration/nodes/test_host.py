@@ -60,13 +60,16 @@ class Host(NodesTest):
         """A power failure of all machines loses everything that the replicas' own logs have not synced."""
         with self.cluster() as cluster:
             machines = create(cluster)
-            rows = {f"row/{number}": f"{number:0100}" for number in range(300)}
+            # So little that no replica ever has enough to sync its own log.
+            rows = {f"row/{number}": f"{number:010}" for number in range(40)}
             with cluster.connect() as db:
                 def shares() -> bool:
                     db.put_many(dict.fromkeys(rows, "old"))
                     return all(metric(machine, "shared_log_record_total", 1) > 30 and metric(machine, "rpc_bundles_sent_total", 1) > 0
                                for machine in machines)
                 wait_for(shares, "all hosts share syncs and send bundles")
+                wait_for(lambda: all(len({metric(machine, "raft_applied_index", group) for machine in machines}) == 1 for group in GROUPS),
+                         "all followers have caught up")
                 before = {path: path.read_bytes() for machine in machines for group in GROUPS
                           for path in machine.replica_dir(group).glob("wal/*.wal")}
                 for key, value in rows.items():
