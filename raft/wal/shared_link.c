@@ -68,7 +68,7 @@ static int put_relative_path(struct buf *out, const char *from, const char *to)
         to = next_component(to);
     }
     if (*from == '\0' || *to == '\0' || starts_with_parent(from)) {
-        return ERR_INVALID; /* one contains the other, or the way back is not known */
+        return ERR_INVALID; /* one contains the other, or no relative path is known */
     }
     for (; *from != '\0'; from = next_component(from)) {
         buf_append_bytes(out, bytes_of_string("../"));

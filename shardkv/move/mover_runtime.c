@@ -176,7 +176,7 @@ static void config_changed(void *context, const struct config *config)
     config_share_unref(old);
 }
 
-/* To be told by the routine: whoever is told writes them to the disk. */
+/* The routine delivers them, because the receiver writes them to the disk. */
 static void roles_changed(void *context, struct bytes roles)
 {
     struct mover_runtime *runtime = context;

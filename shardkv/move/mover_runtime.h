@@ -36,7 +36,7 @@ enum { MOVER_CHANNELS_MAX = 64 };
  * notifications below are welcome. */
 int mover_runtime_create(const struct mover_runtime_options *options, struct mover_runtime **out,
                          char *why, size_t why_size) MUST_USE;
-/* Starts the routine and the watch on the controllers; newer configs are told to `service` too. */
+/* Starts the routine and the watch on the controllers; it reports newer configs to `service` too. */
 int mover_runtime_start(struct mover_runtime *runtime, struct node *node,
                         struct kv_machine *machine, struct kv_service *service) MUST_USE;
 /* Waits until nothing of it runs. After node_stop, so that what was proposed has been answered.
