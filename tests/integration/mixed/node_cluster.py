@@ -216,12 +216,14 @@ class NodeCluster(Cluster):
         replicas = {machine: pid for machine in self.servers() if (pid := machine.replicas().get(group))}
         for pid in replicas.values():
             os.kill(pid, signal.SIGSTOP)
+        # Now, because the caller may delete the directories.
+        groups = {machine: [one for one, process in machine.replicas().items() if process == pid] for machine, pid in replicas.items()}
         try:
             yield
         finally:
             self.history_dropped_at = time.monotonic()
             for machine, pid in replicas.items():
-                machine.expected_exits.update(other for other, process in machine.replicas().items() if process == pid)
+                machine.expected_exits.update(groups[machine])
                 os.kill(pid, signal.SIGKILL)
 
     def destroy(self, machine: Machine) -> None:
