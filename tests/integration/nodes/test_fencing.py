@@ -259,7 +259,7 @@ class Fencing(NodesTest):
             cluster[2].kill()
             self.put_rows(cluster)
             first, image = cluster[1], cluster.work / "image"
-            first.stop()  # after a crash, the directory would depend on the node's shared log
+            first.kill()
             replica = first.replica_dir(1)
             shutil.copytree(replica, image)
             lose_replicas([first, cluster[2]], 1)

@@ -160,13 +160,12 @@ class Quotas(Workload):
         return done > 0
 
     def put_near_limit(self, key: str) -> None:
-        """The write waits until the groups have counted their rows, so a fault or migration anywhere can make it time out."""
+        """The write waits until the groups have counted their rows, so a fault anywhere can make it time out."""
         began = now()
         try:
             self.db.put(key, self.VALUE)
         except shardkv.NotDone as error:
-            migrates = bool(self.round.ordered_prefixes)  # their ranges move all the time, and not as a fault
-            if error.code == shardkv.Code.SLOW_DOWN and (migrates or self.round.stalled_s(began - RECOVERY_S) > 0):
+            if error.code == shardkv.Code.SLOW_DOWN and self.round.stalled_s(began - RECOVERY_S) > 0:
                 error.code = shardkv.Code.TIMEOUT
             raise
 
