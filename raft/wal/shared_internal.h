@@ -7,6 +7,7 @@
 
 #define SHARED_MARKER_NAME   "shared"  /* in the directory of a dependent log */
 #define SHARED_MEMBER_SUFFIX ".member" /* in that of the shared log, after the token */
+#define SHARED_BOOT_ID_PATH  "/proc/sys/kernel/random/boot_id"
 
 /* ---- shared_log.c ---- */
 
@@ -17,8 +18,12 @@ void shared_log__leave(struct wal *wal);
 
 /* ---- shared_replay.c ---- */
 
-/* For wal_open: makes the log in `dir` self-contained if it has a marker. */
-int shared_log__replay_one(const struct vfs *vfs, const char *dir, char *why,
+/* For wal_open: makes the log in `dir` self-contained if it has a marker.
+ *
+ * Until the machine restarts, the page cache has all of a log's writes, so a shared log that is
+ * missing or corrupt is no error. *has_marker is then true: the caller must sync the log, and then
+ * remove the marker. */
+int shared_log__replay_one(const struct vfs *vfs, const char *dir, bool *has_marker, char *why,
                            size_t why_size) MUST_USE;
 /* Durably. A marker or directory that is missing is fine. */
 int shared_log__remove_marker(const struct vfs *vfs, const char *dir) MUST_USE;
@@ -27,7 +32,8 @@ int shared_log__remove_marker(const struct vfs *vfs, const char *dir) MUST_USE;
 
 /* The contents of a marker or a member file. Each names the directory of the other. */
 struct shared_link {
-    uint64_t token; /* random; identifies one period of one log's dependence */
+    uint64_t token;       /* random; identifies one period of one log's dependence */
+    bool is_of_this_boot; /* the machine has not restarted since the file was written */
     char dir[VFS_PATH_BYTES_MAX];
 };
 

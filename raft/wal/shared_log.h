@@ -53,8 +53,8 @@ void shared_log_close(struct shared_log *log);
 /* Makes every dependent log self-contained, and removes the markers and `dir`, which may be
  * missing. It takes no lock: the caller must know that no process has the shared log open.
  *
- * A corrupt shared log is not an error. It is renamed to `dir`.corrupt, and wal_open returns
- * ERR_CORRUPT for the logs that depended on it. After an error, the call may be repeated. */
+ * A corrupt shared log is not an error. It is renamed to `dir`.corrupt, and wal_open decides about
+ * the logs that depended on it. After an error, the call may be repeated. */
 int shared_log_replay(const struct vfs *vfs, const char *dir, char *why, size_t why_size) MUST_USE;
 
 /* False while it is disabled or waits for a checkpoint. Any thread. */

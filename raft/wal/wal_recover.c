@@ -279,13 +279,18 @@ static int wal_opening_run(struct wal_opening *opening, const struct raft_member
     struct wal *wal = opening->wal;
     struct wal_base base;
     bool found = false;
-    int error = shared_log__replay_one(wal->vfs, wal->dir, opening->why, opening->why_size);
+    bool has_marker;
+    int error =
+        shared_log__replay_one(wal->vfs, wal->dir, &has_marker, opening->why, opening->why_size);
     if (error == 0) {
         error = wal_opening_read(opening, tail_bytes_max, &base, &found);
     }
     if (error == 0) {
         error = found ? wal__opening_settle(opening, base.first_sequence)
                       : wal_opening_fresh(opening, bootstrap);
+    }
+    if (error == 0 && has_marker) {
+        error = shared_log__remove_marker(wal->vfs, wal->dir);
     }
     return error == 0 ? wal_opening_tell(opening, !found, recovery) : error;
 }

@@ -147,6 +147,32 @@ static void test_shared_log_corrupt_is_set_aside(void **state)
     expect_refusal(fleet, "was corrupt");
 }
 
+static void boot(struct fleet *fleet, const char *id)
+{
+    assert_int_equal(vfs_make_dirs(fleet->vfs, "/proc/sys/kernel/random"), 0);
+    assert_int_equal(
+        vfs_write_atomic(fleet->vfs, "/proc/sys/kernel/random", "boot_id", bytes_of_string(id)), 0);
+}
+
+static void test_shared_log_is_needed_only_after_a_restart_of_the_machine(void **state)
+{
+    struct fleet *fleet = *state;
+    boot(fleet, "11111111-1111-1111-1111-111111111111\n");
+    fleet_close(fleet);
+    fleet_open_shared(fleet);
+    fleet_open_logs(fleet);
+    for (size_t i = 0; i < 3; i++) {
+        (void)fleet_round(fleet, SMALL);
+    }
+    fleet_crash(fleet, FAKE_CRASH_KEEP);
+    remove_tree(fleet, FLEET_SHARED_DIR);
+    assert_true(fleet_has_marker(fleet, FLEET_MEDIUM));
+    assert_int_equal(fleet_open_log(fleet, FLEET_MEDIUM), 0);
+    assert_false(fleet_has_marker(fleet, FLEET_MEDIUM));
+    boot(fleet, "11111111-1111-1111-1111-111111111112\n");
+    expect_refusal(fleet, "is missing");
+}
+
 static void test_shared_marker_corrupt_affects_only_its_log(void **state)
 {
     struct fleet *fleet = *state;
@@ -412,6 +438,7 @@ int main(void)
         TEST(test_shared_log_missing_or_replaced_is_corruption),
         TEST(test_shared_log_without_its_files_is_corruption),
         TEST(test_shared_log_corrupt_is_set_aside),
+        TEST(test_shared_log_is_needed_only_after_a_restart_of_the_machine),
         TEST(test_shared_marker_corrupt_affects_only_its_log),
         TEST(test_shared_data_directory_can_be_moved),
         TEST(test_shared_log_is_found_through_a_symbolic_link),
