@@ -717,7 +717,34 @@ static bool serves_more(const struct kv_table *table, const struct kv_table *oth
     return false;
 }
 
-/* Its new group may not serve it yet. */
+static bool has_keys_in(const struct entry *entry, const struct kv_table *table, uint32_t shard)
+{
+    bool found = false;
+    for (uint32_t i = 0; i < entry->key_count && !found; i++) {
+        found = served_part_includes(table->map, shard,
+                                     bytes_of(entry->keys[i].prefix, entry->keys[i].size));
+    }
+    return found;
+}
+
+/* Whether keys of the quota are migrating in `former`, or have left with the change to `table`.
+ * Their new group may not serve them yet. */
+static bool has_leaving_keys(const struct entry *entry, const struct kv_table *former,
+                             const struct kv_table *table)
+{
+    bool found = false;
+    for (uint32_t i = 0; i < former->pending_count && !found; i++) {
+        found = has_keys_in(entry, former, former->pending[i].shard);
+    }
+    for (uint32_t i = 0; i < former->shard_count && !found; i++) {
+        bool has_left = kv_table_serves(former, i) == 0 &&
+                        (i >= table->shard_count || kv_table_serves(table, i) != 0);
+        found = (has_left || former->shards[i].state == SHARD_FROZEN) &&
+                has_keys_in(entry, former, i);
+    }
+    return found;
+}
+
 static bool has_leaving_shard(const struct kv_table *table)
 {
     bool found = table->pending_count > 0;
@@ -741,7 +768,6 @@ void quota_gate_observe(struct quota_gate *gate, struct kv_table *table, uint64_
         gate->has_leaving_shard = has_leaving_shard(table);
         shard_map_unref(gate->map);
         gate->map = shard_map_ref(table->map);
-        kv_table_unref(former);
     }
     for (uint32_t i = 0; i < gate->count; i++) {
         struct entry *entry = &gate->entries[i];
@@ -749,9 +775,12 @@ void quota_gate_observe(struct quota_gate *gate, struct kv_table *table, uint64_
             share_by_shards(gate, entry);
             allowance_shards_changed(&entry->allowance, now_ns);
         }
-        if (leaves && entry->quota.bytes > 0) {
+        if (leaves && entry->quota.bytes > 0 && has_leaving_keys(entry, former, gate->table)) {
             allowance_shard_leaves(&entry->allowance, now_ns);
         }
+    }
+    if (is_new) {
+        kv_table_unref(former);
     }
     pthread_mutex_unlock(&gate->mutex);
 }

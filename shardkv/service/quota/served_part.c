@@ -27,3 +27,15 @@ double served_part(const struct kv_table *table, struct bytes prefix)
     buf_deinit(&storage);
     return count > 0 ? (double)served / count : 0;
 }
+
+bool served_part_includes(const struct shard_map *map, uint32_t shard, struct bytes prefix)
+{
+    struct buf storage = {};
+    struct key_interval keys = key_interval_of_prefix(prefix, &storage);
+    struct key_interval own = shard_map_keys(map, shard);
+    bool includes = shard_map_is_range(map, shard)
+                        ? key_interval_is_empty(own) || key_interval_overlaps(own, keys)
+                        : shard_map_prefix(map, keys) == NULL;
+    buf_deinit(&storage);
+    return includes;
+}

@@ -536,6 +536,45 @@ static void test_migrating_rows_count_until_their_new_group_has_counted_them(voi
     assert_int_equal(fixture->rows[0], 2000);
 }
 
+/* The first group has the only range of an ordered prefix, and has frozen it for a migration. */
+static void freeze_range(struct fixture *fixture, const char *start, const char *end)
+{
+    const struct shard_range range = {.keys = {bytes_of_string(start), bytes_of_string(end)},
+                                      .version = 2};
+    const struct shard_map draft = {.version = 2,
+                                    .hash_count = SHARDS,
+                                    .shard_count = SHARDS + 1,
+                                    .prefix_count = 1,
+                                    .prefixes = &range,
+                                    .fence = KEY_INTERVAL_NONE,
+                                    .ranges = &range};
+    const struct shard_map *map = NULL;
+    assert_int_equal(shard_map_build(&draft, &map), 0);
+    struct config *config = config_create(2, SHARDS);
+    config_set_map(config, map);
+    shard_map_unref(map);
+    struct shard_record shards[SHARDS + 1] = {[SHARDS].state = SHARD_FROZEN};
+    for (uint32_t i = 0; i < SHARDS; i++) {
+        shards[i].state = fixture->tables[0]->shards[i].state;
+    }
+    struct config_share *share = config_share_create(config);
+    kv_table_unref(fixture->tables[0]);
+    fixture->tables[0] = kv_table_create(1, share, shards, NULL, 0);
+    config_share_unref(share);
+}
+
+static void test_only_a_migration_of_its_own_keys_delays_a_refusal(void **state)
+{
+    struct fixture *fixture = *state;
+    start_quota(fixture, 8000, 0);
+    freeze_range(fixture, "b/", "b0");
+    assert_int_equal(fill(fixture, 1), ERR_NO_SPACE);
+    assert_int_equal(fixture->rows[1], 2000);
+    freeze_range(fixture, "a/b/", "a/b0");
+    pass(fixture, NS_PER_S);
+    assert_int_equal(fill(fixture, 1), ERR_BUSY);
+}
+
 static void test_lower_quota_takes_the_allowance_back(void **state)
 {
     struct fixture *fixture = *state;
@@ -793,6 +832,7 @@ int main(void)
         TEST(test_group_without_controllers_keeps_its_allowance_and_no_more),
         TEST(test_new_controller_leader_grants_no_space_twice),
         TEST(test_migrating_rows_count_until_their_new_group_has_counted_them),
+        TEST(test_only_a_migration_of_its_own_keys_delays_a_refusal),
         TEST(test_lower_quota_takes_the_allowance_back),
         TEST(test_new_leader_starts_with_its_share_of_a_rate),
         TEST(test_chunk_is_refused_only_if_a_new_count_leaves_no_room),
