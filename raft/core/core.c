@@ -291,6 +291,19 @@ void raft_core_persisted(struct raft_core *core, uint64_t write_seq)
     core__evict(core);
 }
 
+bool raft_core_awaits_writes(const struct raft_core *core)
+{
+    if (core->state != RAFT_LEADER || core->commit > core->log.durable) {
+        return core->state != RAFT_FOLLOWER || core->commit > core->log.durable;
+    }
+    for (size_t i = 0; i < core->progress_count; i++) {
+        if (core->progress[i].id != core->options.id && core->progress[i].match > core->commit) {
+            return true;
+        }
+    }
+    return core__is_sole_voter(core);
+}
+
 void raft_core_applied(struct raft_core *core, uint64_t index)
 {
     ASSERT_CMP(index, <=, core->commit);
@@ -556,7 +569,9 @@ void raft_core_status(const struct raft_core *core, struct raft_status *out)
     out->last = core->log.last;
     out->durable = core->log.durable;
     out->log_start = core->log.start;
-    out->membership = *core__members(core);
+    const struct raft_membership *members = core__members(core);
+    memcpy(&out->membership, members,
+           offsetof(struct raft_membership, members) + members->count * sizeof(members->members[0]));
     out->votes = core__votes(core);
     out->transfer_pending = core->transfer_target != 0;
     out->read_ready = core__read_ready(core);

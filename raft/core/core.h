@@ -321,6 +321,7 @@ struct raft_ready {
 bool raft_core_ready(struct raft_core *core, struct raft_ready *out);
 void raft_core_accept(struct raft_core *core);
 
+/* Leaves the unused members of out->membership as they are. */
 void raft_core_status(const struct raft_core *core, struct raft_status *out);
 /* Whether this replica is the leader; cheaper than raft_core_status. */
 bool raft_core_leads(const struct raft_core *core);
@@ -339,6 +340,9 @@ size_t raft_core_progress(const struct raft_core *core, struct raft_progress out
 /* Whether a message from `peer` may still be on its way. False only for a leader whose follower
  * `peer` has answered everything: it stays silent until it is sent something new. */
 bool raft_core_awaits(struct raft_core *core, uint64_t peer);
+/* Whether raft_core_persisted could end an election, commit an entry or let one be applied. If not,
+ * the owner may postpone that call until just before the next input. */
+bool raft_core_awaits_writes(const struct raft_core *core);
 
 /* How many of the next ticks will only be counted if no other input comes, so that the owner may
  * sleep for as long. The true number may be higher. */

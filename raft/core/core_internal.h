@@ -36,7 +36,7 @@ enum {
     CORE_CAMPAIGNS_SKIPPED_MAX = 3,
     /* With less than this in flight, a heartbeat shares the appends' frame, which saves a send. */
     CORE_OVERTAKE_BYTES = 32 * 1024,
-    CORE_STANDBY_ENTRIES_MAX = 32, /* deferred for one follower */
+    CORE_STANDBY_ENTRIES_MAX = 128,/* deferred for one follower */
     CORE_ELECTION_TICKS_MAX = 10000,
     CORE_UNAPPLIED_CACHES = 8, /* cache_bytes_max so often: entries that wait to be applied */
 };

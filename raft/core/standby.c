@@ -13,7 +13,7 @@
  * follower that requests a read index gets its entries at once for an election timeout.
  *
  * Deferring starts above 100 commits and read rounds per second, at the default tick. A batch is
- * sent once it exceeds 32 entries or 256 KiB. A standby that lacks committed entries cannot win
+ * sent once it exceeds 128 entries or 256 KiB. A standby that lacks committed entries cannot win
  * an election, so failover waits for another follower's timer. */
 #include "raft/core/core_internal.h"
 

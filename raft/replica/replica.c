@@ -294,6 +294,7 @@ void replica_tick(struct replica *replica)
 uint32_t replica_quiet_ticks(const struct replica *replica)
 {
     bool busy = replica->dead || replica->stopping || replica->jobs_out > 0 ||
+                replica->handed < replica->commit ||
                 replica->transfers != NULL || replica->outgoing != NULL;
     return busy ? 0 : raft_core_quiet_ticks(replica->core);
 }
@@ -416,6 +417,13 @@ bool replica_apply_waits(const struct replica *replica)
 {
     const struct state_machine *sm = &replica->sm;
     return sm->ops->apply_waits != NULL && sm->ops->apply_waits(sm->sm);
+}
+
+bool replica_awaits_jobs(const struct replica *replica, enum replica_worker worker)
+{
+    return replica->stopping || replica->dead ||
+           (worker == REPLICA_PERSIST ? raft_core_awaits_writes(replica->core)
+                                      : replica__apply_has_backlog(replica));
 }
 
 static const char *role_name(enum node_role role)
@@ -579,8 +587,8 @@ void replica_status(struct replica *replica, struct node_status *out)
     out->role = replica_role(replica);
     out->log_time_less_clock_ns = atomic_load(&replica->log_time_less_clock_ns);
     out->log_bytes = stats.log_bytes + atomic_load(&replica->attached_bytes);
-    snprintf(out->leader_address, sizeof(out->leader_address), "%s",
-             address_of(&out->raft.membership, out->raft.leader));
+    const char *leader_address = address_of(&out->raft.membership, out->raft.leader);
+    memcpy(out->leader_address, leader_address, strlen(leader_address) + 1);
     out->progress_count = raft_core_progress(replica->core, out->progress);
     out->foundation = replica->identity.foundation;
     out->incarnation = replica->identity.incarnation;

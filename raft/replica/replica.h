@@ -83,6 +83,7 @@ struct replica_job {
     bool is_small;    /* so little, and most likely all in memory, that a thread that has other
                          things to do may run it in passing */
     bool can_share;   /* it may be given to replica_jobs_run_shared */
+    bool is_routine;  /* see replica_awaits_jobs */
     struct replica *replica;
     const struct replica_job_ops *ops;
 };
@@ -225,6 +226,10 @@ struct node_waits replica_waits(const struct replica *replica); /* node_waits; a
 bool replica_must_confirm_reads(const struct replica *replica);
 /* Applying may have to wait right now: for the store below, or for who makes a snapshot of it. */
 bool replica_apply_waits(const struct replica *replica);
+/* False: nothing waits for the routine jobs of this worker to be returned, because the worker itself
+ * sends their replies. The driver may then return them just before its next event or tick. Valid from
+ * a poll until that event. */
+bool replica_awaits_jobs(const struct replica *replica, enum replica_worker worker);
 /* For tests: the core's transitions as lines (raft_core_set_trace). */
 void replica_set_trace(struct replica *replica, raft_trace_fn trace, void *context);
 /* For tests: the core's own invariants and this layer's. */

@@ -24,6 +24,7 @@ enum {
     RESULT_BYTES_KEPT = 64 * 1024, /* of an answer's memory, for the next one */
     RESULTS_KEPT = 4096,
     SMALL_BYTES_MAX = 16 * 1024, /* applied in less time than another thread needs to wake up */
+    POSTPONED_ENTRIES_MAX = 8,
     SMALL_READS_MAX = 2, /* with more, the RPC thread has other requests to receive meanwhile */
 };
 
@@ -341,15 +342,38 @@ static void choose_entries(struct replica *replica, struct apply_job *job, uint6
     job->base.is_small = bytes <= SMALL_BYTES_MAX;
 }
 
-static void hand_entries(struct replica *replica)
+static uint64_t apply_limit(const struct replica *replica)
 {
     uint64_t durable = replica->status.durable;
-    uint64_t limit =
-        replica->commit < durable || MUTANT(apply_before_durable) ? replica->commit : durable;
+    return replica->commit < durable || MUTANT(apply_before_durable) ? replica->commit : durable;
+}
+
+bool replica__apply_has_backlog(const struct replica *replica)
+{
+    return replica->apply_jobs == REPLICA_APPLY_JOBS_MAX && replica->handed < apply_limit(replica);
+}
+
+/* A follower for which no client waits applies once per tick, because a batch costs less than its
+ * entries one by one. */
+static bool may_postpone(const struct replica *replica, uint64_t limit)
+{
+    return replica->status.state == RAFT_FOLLOWER && replica->waiters == NULL &&
+           replica->reads_waiting == 0 && replica->next_apply_tick > replica->tick_count &&
+           limit - replica->handed < POSTPONED_ENTRIES_MAX;
+}
+
+static void hand_entries(struct replica *replica)
+{
+    uint64_t limit = apply_limit(replica);
+    if (limit <= replica->handed || may_postpone(replica, limit)) {
+        return;
+    }
+    replica->next_apply_tick = replica->tick_count + 1;
     while (!replica->install_pending && replica->apply_jobs < REPLICA_APPLY_JOBS_MAX &&
            replica->handed < limit) {
         struct apply_job *job = mem_calloc(1, sizeof(*job));
         replica__job_init(&job->base, replica, REPLICA_APPLY, "apply", &apply_ops);
+        job->base.is_routine = true;
         job->from = replica->handed + 1;
         choose_entries(replica, job, limit);
         job->waiters = replica__waiters_take(replica, job->to);
@@ -410,6 +434,7 @@ void replica__apply_hand(struct replica *replica)
     if (groups != NULL) {
         struct read_job *job = mem_calloc(1, sizeof(*job));
         replica__job_init(&job->base, replica, REPLICA_APPLY, "read", &read_ops);
+        job->base.is_routine = true;
         job->groups = groups;
         job->base.is_small = groups->next == NULL && groups->count <= SMALL_READS_MAX &&
                              groups->small_count == groups->count;

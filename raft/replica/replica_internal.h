@@ -302,6 +302,8 @@ struct replica {
     uint64_t commands_since_ns; /* when the first of them came */
     size_t command_capacity;
     struct entry_waiter *waiters; /* proposed, not yet given to the apply worker */
+    uint64_t next_apply_tick; /* until then, a follower may collect entries */
+    uint64_t durable_ns;      /* when a leader's last write became durable */
     struct entry_waiter *waiters_last;
     uint64_t waiting_bytes; /* of their entries */
     struct transfer_waiter *transfers;
@@ -525,6 +527,8 @@ void replica__persist_run(struct replica_job *const *jobs, size_t count);
 
 /* replica_apply.c */
 void replica__apply_hand(struct replica *replica);
+/* Whether entries wait for a job of the apply worker to return. */
+bool replica__apply_has_backlog(const struct replica *replica);
 void replica__restore_submit(struct replica *replica, const struct raft_snapshot *snapshot,
                              const char *ready_path);
 void replica__load_submit(struct replica *replica, const struct raft_load *load);

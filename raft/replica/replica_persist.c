@@ -55,12 +55,12 @@ struct persist_job {
     size_t held_count;
     char *ready_path;    /* of an install, once done */
     bool install_failed; /* its stream was not intact */
+    uint64_t settled_ns;
 
     /* PERSIST_COMPACT */
     struct raft_position compact_base;
-    struct raft_membership compact_membership;
 
-    struct raft_membership first_members; /* PERSIST_FOUND */
+    struct raft_membership *members; /* PERSIST_COMPACT: at its base; PERSIST_FOUND: the first */
 
     uint64_t log_time_ms; /* PERSIST_COMPACT: in; install: out */
     uint64_t foundation;  /* PERSIST_IDENTITY, and below */
@@ -211,6 +211,7 @@ void replica__write_submit(struct replica *replica, const struct raft_ready *rea
     replica__compaction_appended(replica, write->entries, write->entry_count);
     bool is_plain = write->chunk_snapshot == NULL && write->install == NULL;
     uint64_t bytes = entries_bytes(write);
+    job->base.is_routine = is_plain;
     job->base.is_small = is_plain && bytes <= SMALL_BYTES_MAX;
     job->base.can_share = is_plain && bytes <= SHARED_BYTES_MAX && may_use_shared_log(replica) &&
                           !has_attachment(replica, write);
@@ -227,7 +228,7 @@ void replica__compact_submit(struct replica *replica, struct raft_position base,
 {
     struct persist_job *job = job_create(replica, PERSIST_COMPACT, "compact");
     job->compact_base = base;
-    job->compact_membership = *membership;
+    job->members = mem_dup(membership, sizeof(*membership));
     job->log_time_ms = replica__log_time(replica); /* at least that of every entry so far */
     replica__submit(replica, &job->base);
 }
@@ -246,7 +247,7 @@ void replica__identity_submit(struct replica *replica)
 void replica__found_submit(struct replica *replica, const struct raft_membership *membership)
 {
     struct persist_job *job = job_create(replica, PERSIST_FOUND, "found");
-    job->first_members = *membership;
+    job->members = mem_dup(membership, sizeof(*membership));
     replica__submit(replica, &job->base);
 }
 
@@ -363,6 +364,7 @@ static bool settle(struct replica *replica, struct replica_job *const *jobs, siz
     }
     for (size_t i = 0; i < count; i++) {
         struct persist_job *job = (struct persist_job *)jobs[i];
+        job->settled_ns = job->held_count == 0 ? clock_now_ns(replica->env.clock) : 0;
         for (size_t h = 0; h < job->held_count; h++) {
             replica__send(replica, job->held[h].peer, &job->held[h].frame, job->held[h].kind);
         }
@@ -379,7 +381,7 @@ static bool run_compact(struct replica *replica, struct persist_job *job)
 {
     int error = MUTANT(log_time_lost_by_compaction) ? 0 : store_log_time(replica, job->log_time_ms);
     if (error == 0) {
-        error = wal_compact(replica->persist.wal, job->compact_base, &job->compact_membership);
+        error = wal_compact(replica->persist.wal, job->compact_base, job->members);
     }
     const struct attached_log log = replica__log(replica);
     error = error != 0 ? error : attached_log_sweep(&log);
@@ -414,10 +416,10 @@ static bool run_identity(struct replica *replica, struct persist_job *job)
 static bool run_found(struct replica *replica, struct persist_job *job)
 {
     struct persist_worker *worker = &replica->persist;
-    int error = wal_reset(worker->wal, (struct raft_position){0, 0}, &job->first_members);
+    int error = wal_reset(worker->wal, (struct raft_position){0, 0}, job->members);
     worker->unsynced = false;
     if (error == 0) {
-        worker->stored.foundation = job->first_members.foundation;
+        worker->stored.foundation = job->members->foundation;
         error = identity_store(replica->env.vfs, replica->dir, &worker->stored);
     }
     if (error != 0) {
@@ -561,6 +563,7 @@ static void persist_done(struct replica_job *base)
             replica__restore_submit(replica, job->install, job->ready_path);
         }
         raft_core_persisted(replica->core, job->write.seq);
+        replica->durable_ns = job->settled_ns;
         break;
     case PERSIST_COMPACT:
         replica->compaction.compacting = false;
@@ -569,7 +572,7 @@ static void persist_done(struct replica_job *base)
         replica__identity_stored(replica);
         break;
     case PERSIST_FOUND:
-        replica__founded(replica, &job->first_members);
+        replica__founded(replica, job->members);
         break;
     }
 }
@@ -590,6 +593,7 @@ static void persist_release(struct replica_job *base)
     }
     free(job->chunk_snapshot);
     free(job->install);
+    free(job->members);
     free(job->ready_path);
     free(job);
 }

@@ -39,7 +39,9 @@ void replica__entries_stamp(struct replica *replica)
             return;
         }
         now_ns = now_ns != 0 ? now_ns : clock_now_ns(replica->env.clock);
-        waiter->durable_ns = durable && waiter->durable_ns == 0 ? now_ns : waiter->durable_ns;
+        if (durable && waiter->durable_ns == 0) {
+            waiter->durable_ns = replica->durable_ns != 0 ? replica->durable_ns : now_ns;
+        }
         waiter->committed_ns =
             committed && waiter->committed_ns == 0 ? now_ns : waiter->committed_ns;
     }

@@ -152,7 +152,7 @@ bool claims_admit(struct claims *claims, const struct msg_frame *frame,
 
 const struct claim *claims_next_to_verify(struct claims *claims, uint64_t now_ns)
 {
-    for (size_t i = 0; i < CLAIMS_PEERS_MAX; i++) {
+    for (size_t i = 0; i < CLAIMS_PEERS_MAX && claims->peers[i].id != 0; i++) {
         struct claim *claim = &claims->peers[i];
         /* The first greeting may find the connection still down. */
         if (claim->is_pending && now_ns - claim->last_ns <= claims->election_ns &&
@@ -183,7 +183,7 @@ const char *claims_address(const struct claims *claims, const struct claim *clai
 
 const struct claim *claims_refused(const struct claims *claims, uint64_t now_ns)
 {
-    for (size_t i = 0; i < CLAIMS_PEERS_MAX; i++) {
+    for (size_t i = 0; i < CLAIMS_PEERS_MAX && claims->peers[i].id != 0; i++) {
         const struct claim *claim = &claims->peers[i];
         const struct refused_stream *stream = &claim->longest;
         if (stream->serial != 0 &&

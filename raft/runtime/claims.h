@@ -63,7 +63,7 @@ struct claims {
     uint64_t election_ns;
     bool has_members;
     struct raft_membership members;
-    struct claim peers[CLAIMS_PEERS_MAX]; /* id 0: free */
+    struct claim peers[CLAIMS_PEERS_MAX]; /* id 0: free, as are all after it */
 };
 
 void claims_init(struct claims *claims, uint64_t election_ns);

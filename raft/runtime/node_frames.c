@@ -258,7 +258,9 @@ void node__claims_describe(struct node *node, struct refused_claim *out)
 {
     uint64_t now_ns = clock_now_ns(node->options.clock);
     const struct claim *claim = claims_refused(&node->claims, now_ns);
-    *out = (struct refused_claim){0};
+    if (out->id != 0) {
+        *out = (struct refused_claim){};
+    }
     if (claim == NULL) {
         return;
     }

@@ -35,11 +35,15 @@
  * it applies nothing that may have to wait. A leader syncs while its followers do, so it leaves
  * that to its worker. So does a follower while reads need it, or they would wait for its disk: a
  * worker has to be woken, which costs who gets and puts by turns a twelfth. */
-static void note_blocking_workers(const struct node *node, struct scheduler_round *round)
+static void describe_workers(const struct node *node, struct scheduler_round *round)
 {
     round->may_block[REPLICA_PERSIST] =
         replica_leads(node->replica) || replica_must_confirm_reads(node->replica);
     round->may_block[REPLICA_APPLY] = replica_apply_waits(node->replica);
+    for (enum replica_worker worker = 0; worker < REPLICA_WORKER_COUNT; worker++) {
+        round->may_return_late[worker] =
+            node->stop_deadline_ns == 0 && !replica_awaits_jobs(node->replica, worker);
+    }
 }
 
 void node__submit(void *context, struct replica_job *job)
@@ -312,23 +316,20 @@ static bool go_on_stopping(struct node *node)
 
 void node__publish(struct node *node)
 {
-    struct node_status status;
-    replica_status(node->replica, &status);
-    atomic_store_explicit(&node->leader, status.role == NODE_LEADER, memory_order_release);
+    struct node_status *status = &node->published;
+    pthread_mutex_lock(&node->lock);
+    replica_status(node->replica, status);
+    node__claims_describe(node, &node->refused_claim);
+    pthread_mutex_unlock(&node->lock);
+    atomic_store_explicit(&node->leader, status->role == NODE_LEADER, memory_order_release);
     atomic_store_explicit(&node->follower_exhausted, replica_follower_exhausted(node->replica),
                           memory_order_relaxed);
     atomic_store_explicit(&node->shortage, (int)replica_shortage(node->replica),
                           memory_order_relaxed);
-    if (node->seeks != (status.raft.leader == 0)) {
+    if (node->seeks != (status->raft.leader == 0)) {
         node->seeks = !node->seeks;
         transport_seek(node->transport, node->seeks);
     }
-    struct refused_claim refused_claim;
-    node__claims_describe(node, &refused_claim);
-    pthread_mutex_lock(&node->lock);
-    node->published = status;
-    node->refused_claim = refused_claim;
-    pthread_mutex_unlock(&node->lock);
 }
 
 /* The next tick that may do something. While a job or an answer is out that could be any; they are
@@ -400,7 +401,7 @@ void node__run_round(void *context, struct scheduler_round *round)
         node->next_tick_ns = UINT64_MAX;
     }
     node->submitted_end = NULL;
-    note_blocking_workers(node, round);
+    describe_workers(node, round);
     round->due_ns = sleep_until_ns(node);
     node__publish(node);
     atomic_fetch_add_explicit(&node->rounds, 1, memory_order_relaxed);

@@ -166,9 +166,9 @@ int session_cache_get(struct session_cache *cache, const struct store *store, ui
 void session_cache_expect(const struct session_cache *cache, const uint32_t *shards, size_t count,
                           uint64_t client_id)
 {
-    enum { NEAR_COUNT = 1024, TOGETHER_MAX = 16 }; /* so few are near anyway */
+    enum { TOGETHER_MAX = 16 };
     struct session_entry **buckets[TOGETHER_MAX];
-    if (cache->count <= NEAR_COUNT) {
+    if (count < 2) {
         return;
     }
     ASSERT_CMP(count, <=, TOGETHER_MAX);

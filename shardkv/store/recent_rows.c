@@ -19,8 +19,7 @@
 #include <xxhash.h>
 
 enum {
-    SLOTS_MIN = 1024,       /* a power of two */
-    SLOTS_FAR = 128 * 1024, /* so many do not stay in a core's cache */
+    SLOTS_MIN = 1024, /* a power of two */
     ROWS_MIN = 256,
     CHUNK_BYTES_MIN = 16 * 1024, /* an idle replica's table stays small */
     CHUNK_BYTES_MAX = 1024 * 1024,
@@ -184,7 +183,7 @@ const struct store_row *recent_rows_find(const struct recent_rows *rows, struct 
 
 void recent_rows_expect(const struct recent_rows *rows, const struct bytes *keys, size_t count)
 {
-    if (rows->slot_count < SLOTS_FAR) {
+    if (count < 2 || rows->count == 0) {
         return;
     }
     uint32_t mask = rows->slot_count - 1;

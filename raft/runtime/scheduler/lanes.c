@@ -7,10 +7,14 @@
 #include "raft/runtime/scheduler/scheduler_internal.h"
 
 #include "base/assert.h"
+#include "base/min_max.h"
 #include "base/mutant.h"
 #include "base/rpc/bundle/bundle.h"
 #include "base/threads/routine.h"
 #include "base/threads/scope.h"
+
+#include <sys/resource.h>
+#include <sys/time.h>
 
 #define INLINE_NS (500 * NS_PER_US)
 
@@ -53,6 +57,7 @@ void lanes__submit(struct scheduler_member *member, const struct scheduler_round
 {
     for (size_t i = 0; i < REPLICA_WORKER_COUNT; i++) {
         member->lanes[i].may_block = round->may_block[i];
+        member->lanes[i].may_return_late = round->may_return_late[i];
     }
     struct job_list submitted = {.first = round->submitted};
     while (submitted.first != nullptr) {
@@ -95,6 +100,35 @@ static bool may_run_inline(const struct lane *lane)
            (!has_own_sync || (job->next == nullptr && lane->member->scheduler->members.count == 1));
 }
 
+/* What this thread has used so far. */
+struct thread_usage {
+    uint64_t at_ns;
+    uint64_t cpu_ns;
+    long sleep_count;
+};
+
+static struct thread_usage thread_usage(void)
+{
+    struct rusage usage = {};
+    (void)getrusage(RUSAGE_THREAD, &usage);
+    struct timeval cpu;
+    timeradd(&usage.ru_utime, &usage.ru_stime, &cpu);
+    return (struct thread_usage){
+        .at_ns = clock_now_ns(clock_system()),
+        .cpu_ns = ((uint64_t)cpu.tv_sec * NS_PER_S) + ((uint64_t)cpu.tv_usec * NS_PER_US),
+        .sleep_count = usage.ru_nvcsw};
+}
+
+/* How long this thread has waited for a core; 0 if it has also waited for something else. */
+static uint64_t preempted_ns(const struct thread_usage *since)
+{
+    struct thread_usage now = thread_usage();
+    uint64_t elapsed_ns = now.at_ns - since->at_ns;
+    return now.sleep_count == since->sleep_count
+               ? elapsed_ns - min_of(elapsed_ns, now.cpu_ns - since->cpu_ns)
+               : 0;
+}
+
 /* A disk that was slow for one job will be slow for the next. */
 static void note_duration(struct lane *lane, uint64_t took_ns)
 {
@@ -107,12 +141,17 @@ static void note_duration(struct lane *lane, uint64_t took_ns)
 static void return_job(struct lane *lane, struct replica_job *job)
 {
     push_job(&lane->member->done, job);
-    scheduler__make_ready(lane->member);
+    /* A round that is running may begin to wait for the job. */
+    if (!job->is_routine || !lane->may_return_late || lane->member->is_running) {
+        scheduler__make_ready(lane->member);
+    }
 }
 
-/* Runs the lane's next job, or all waiting log writes, which then need one sync. */
-static void run_next(struct lane *lane, bool is_inline)
+/* Runs the lane's next job, or all waiting log writes, which then need one sync. `inline_since` is
+ * NULL on the lane's own thread. */
+static void run_next(struct lane *lane, const struct thread_usage *inline_since)
 {
+    bool is_inline = inline_since != nullptr;
     struct scheduler_member *member = lane->member;
     struct replica_job *jobs[SCHEDULER_JOBS_PER_SYNC];
     size_t count_max = lane->worker == REPLICA_PERSIST ? SCHEDULER_JOBS_PER_SYNC : 1;
@@ -131,6 +170,9 @@ static void run_next(struct lane *lane, bool is_inline)
     replica_jobs_run(jobs, count);
     uint64_t took_ns = now_ns(lane) - begun_ns;
     (void)scope_enter(previous);
+    if (is_inline && took_ns > SCHEDULER_SLOW_NS) { /* another thread would be no faster */
+        took_ns -= min_of(took_ns, preempted_ns(inline_since));
+    }
     /* An apply takes as long as there is to apply. But a small one that outlasts a heartbeat must keep
      * its successors off the RPC thread, where each would cause an election. */
     if (is_inline || lane->worker != REPLICA_APPLY ||
@@ -147,6 +189,7 @@ static void run_small(struct lane_list small, struct lane_list *claimed)
 {
     const struct clock *clock = small.first->member->options.clock;
     uint64_t end_ns = clock_now_ns(clock) + INLINE_NS;
+    const struct thread_usage since = thread_usage();
     bool has_time = true;
     for (struct lane *lane; (lane = pop_lane(&small)) != nullptr;) {
         if (!has_time) {
@@ -154,7 +197,7 @@ static void run_small(struct lane_list small, struct lane_list *claimed)
             continue;
         }
         do {
-            run_next(lane, true);
+            run_next(lane, &since);
             has_time = clock_now_ns(clock) < end_ns;
         } while (has_time && lane->worker != REPLICA_PERSIST && lane->jobs.first != nullptr &&
                  may_run_inline(lane));
@@ -214,7 +257,7 @@ uint64_t lanes__commit(void *context)
 static void run_lane(struct scheduler *scheduler, struct lane *lane, struct lane_list *claimed)
 {
     do {
-        run_next(lane, false);
+        run_next(lane, nullptr);
         if (lane->jobs.first == nullptr) {
             break;
         }

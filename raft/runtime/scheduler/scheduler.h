@@ -31,6 +31,8 @@ struct scheduler_round {
     struct replica_job *submitted; /* linked in the same way */
     /* A job for this worker may have to wait, so it must not run inline. */
     bool may_block[REPLICA_WORKER_COUNT];
+    /* A routine job of this worker causes no round when it ends, and waits for the next one. */
+    bool may_return_late[REPLICA_WORKER_COUNT];
     uint64_t due_ns; /* of the next round, if nothing arrives */
     bool has_ended;  /* no job is out, and no further round may run */
 };
