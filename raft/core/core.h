@@ -354,6 +354,18 @@ void raft_core_align_heartbeats(struct raft_core *core, uint32_t elapsed);
  * becomes true only in a tick that sends heartbeats. */
 bool raft_core_uses_standbys(const struct raft_core *core);
 
+/* Standbys are chosen separately for these. A set of them has bit i for member i of the membership. */
+enum raft_quorum_kind { RAFT_QUORUM_APPEND, RAFT_QUORUM_ROUND, RAFT_QUORUM_KIND_COUNT };
+/* The voters that were too late for the last quorum that had asked all of them. 0: there has been no
+ * such quorum since the last call. */
+uint32_t raft_core_take_standbys(struct raft_core *core, enum raft_quorum_kind kind);
+/* Whether an entry or a read waits for a quorum, which will choose the standbys again. */
+bool raft_core_awaits_quorum(const struct raft_core *core, enum raft_quorum_kind kind);
+/* Makes these followers the standbys. Ignored if there are none, or if the other voters that are
+ * replicating would be no quorum. */
+void raft_core_suggest_standbys(struct raft_core *core, enum raft_quorum_kind kind,
+                                uint32_t standbys);
+
 /* Entries [from, ...) held in memory, up to `bytes_max` but at least one; *entries is good until
  * the next input. 0 when `from` is not in memory. */
 size_t raft_core_entries(const struct raft_core *core, uint64_t from, uint64_t bytes_max,

@@ -185,6 +185,7 @@ struct core_progress {
     uint64_t acked_round;
     uint64_t sent_round;            /* of the newest heartbeat */
     uint64_t appends_due_tick;      /* until then it is a standby for appends (standby.c) */
+    uint64_t appended_tick;         /* when it was last sent entries */
     uint64_t rounds_due_tick;       /* the same for read rounds */
     uint64_t reads_until_tick;      /* see raft_core_peer_reads */
     struct core_inflight *inflight; /* ring of CORE_INFLIGHT_MAX, made when first used */
@@ -297,6 +298,7 @@ struct raft_core {
     struct core_reads reads;
     uint64_t quorum_count; /* commits and confirmed rounds in this heartbeat interval */
     bool uses_standbys;
+    uint32_t chosen_standbys[RAFT_QUORUM_KIND_COUNT]; /* for raft_core_take_standbys */
 
     bool avoids_leadership;
     bool is_retired;

@@ -173,6 +173,7 @@ static void flush_replicate(struct raft_core *core, struct core_progress *progre
 {
     if (!core__standby_defers_append(core, progress)) {
         while (append_from_cache(core, progress)) {
+            progress->appended_tick = core->tick;
         }
     }
     if (progress->append_due) {

@@ -304,9 +304,9 @@ void replica_align_heartbeats(struct replica *replica, uint32_t elapsed)
     raft_core_align_heartbeats(replica->core, elapsed);
 }
 
-bool replica_uses_standbys(const struct replica *replica)
+struct raft_core *replica_core(const struct replica *replica)
 {
-    return raft_core_uses_standbys(replica->core);
+    return replica->core;
 }
 
 void replica_peer_closed(struct replica *replica, uint64_t peer)

@@ -158,7 +158,8 @@ uint32_t replica_ticks_at_once(const struct replica *replica);
 uint32_t replica_quiet_ticks(const struct replica *replica);
 /* See raft_core_align_heartbeats. */
 void replica_align_heartbeats(struct replica *replica, uint32_t elapsed);
-bool replica_uses_standbys(const struct replica *replica); /* see raft_core_uses_standbys */
+/* Only for the core's functions that concern standbys. */
+struct raft_core *replica_core(const struct replica *replica);
 /* A frame as `send` of a peer got it. References it. Gives the sender's id, 0 when it was refused. */
 uint64_t replica_receive(struct replica *replica, struct blob *frame);
 /* The same for a caller that has already decoded `frame_bytes` into `frame`. */

@@ -13,6 +13,7 @@
 #include "raft/runtime/node.h"
 #include "raft/replica/replica.h"
 #include "raft/runtime/scheduler/scheduler.h"
+#include "raft/runtime/standby_board.h"
 #include "raft/runtime/transport.h"
 
 #include <pthread.h>
@@ -113,6 +114,7 @@ struct node {
     void *items[NODE_EVENTS_PER_ROUND];
     uint64_t replied[RAFT_MEMBERS_MAX]; /* peers whose replies were taken in this round */
     uint32_t replied_count;
+    struct standby_reader standbys;
     struct claims claims;
     uint64_t claim_logged_ns;
     struct withheld_frame withheld[NODE_WITHHELD_MAX]; /* oldest first */

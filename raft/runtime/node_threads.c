@@ -338,7 +338,7 @@ void node__publish(struct node *node)
 static uint64_t sleep_until_ns(const struct node *node)
 {
     if (node->next_tick_ns == UINT64_MAX || node->stop_deadline_ns != 0 ||
-        replica_uses_standbys(node->replica)) {
+        raft_core_uses_standbys(replica_core(node->replica))) {
         return node->next_tick_ns;
     }
     uint64_t together = node->options.heartbeat_ticks / 3;
@@ -387,6 +387,8 @@ void node__run_round(void *context, struct scheduler_round *round)
     }
     uint64_t most = replica_ticks_at_once(node->replica); /* the news may have deposed it */
     run_ticks(node, ticks < most ? ticks : most);
+    standby_board_exchange(&node->standbys, replica_core(node->replica),
+                           &replica_raft_status(node->replica)->membership);
     for (size_t i = 0; i < requests; i++) {
         take_request(node, node->items[i]);
     }

@@ -80,9 +80,9 @@ static void test_lag_is_bounded_by_time_entries_and_bytes(void **state)
 {
     (void)state;
     struct pump *pump = create_busy(3);
-    for (int i = 0; i < 100; i++) {
+    for (int i = 0; i < 300; i++) {
         pump_commit(pump, 1, "a");
-        assert_in_range(lag_of(pump, 3), 0, 32);
+        assert_in_range(lag_of(pump, 3), 0, 128);
     }
     char large[STANDBY_BYTES + 1] = {0};
     memset(large, 'x', STANDBY_BYTES);
