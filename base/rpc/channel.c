@@ -223,7 +223,8 @@ static struct rpc__connection *connection_create(struct rpc *rpc, const char *ta
         {GRPC_ARG_MAX_RECONNECT_BACKOFF_MS, BACKOFF_MAX_MS},
         {GRPC_ARG_MIN_RECONNECT_BACKOFF_MS,
          rpc->tls != NULL ? CONNECT_TLS_TIMEOUT_MS : CONNECT_TIMEOUT_MS},
-        {GRPC_ARG_KEEPALIVE_TIME_MS, (int)(rpc->keepalive_ns / NS_PER_MS)},
+        /* A little before the server would, which then need not ping too. */
+        {GRPC_ARG_KEEPALIVE_TIME_MS, (int)(rpc->keepalive_ns / NS_PER_MS * 9 / 10)},
         {GRPC_ARG_KEEPALIVE_TIMEOUT_MS, rpc__keepalive_timeout_ms(rpc)},
         {RPC__ARG_PING_TIMEOUT_MS, rpc__keepalive_timeout_ms(rpc)},
         {GRPC_ARG_KEEPALIVE_PERMIT_WITHOUT_CALLS, 1},

@@ -24,6 +24,7 @@ struct router_options router_options_default(void)
         .batches_in_flight_max = 4,
         .batches_eager = 1, /* what comes meanwhile goes together: half the messages of 2 */
         .batch_bytes_full = 256 * 1024,
+        .silence_ns = 300 * NS_PER_MS,
     };
 }
 
@@ -446,6 +447,10 @@ void router_tick(struct router *router, uint64_t now_ns)
             timers_clear(&router->timers, node);
             router__group_rested(router,
                                  (struct group *)(void *)(at - offsetof(struct group, timer)));
+            break;
+        case TIMER_SILENCE:
+            at -= offsetof(struct group, silence_timer);
+            router__silence_timer(router, (struct group *)(void *)at, now_ns);
             break;
         case TIMER_CARRIER:
             router__carrier_release(

@@ -43,6 +43,9 @@ struct router_options {
     uint32_t batches_in_flight_max; /* per leader and kind (reads, writes); default 4 */
     uint32_t batches_eager;         /* of those, sent however small they are; default 1 */
     uint32_t batch_bytes_full;      /* a block of this size is full; default 256 KiB */
+    /* After a leader's silence of this length, the router looks for a successor. 0: never. Default
+     * 300 ms, which is the servers' default election timeout. */
+    uint64_t silence_ns;
 };
 struct router_options router_options_default(void);
 

@@ -58,6 +58,7 @@ struct group *router__group_get(struct router *router, uint64_t id)
     struct group *group = mem_calloc(1, sizeof(*group));
     group->id = id;
     group->timer.kind = TIMER_GROUP;
+    group->silence_timer.kind = TIMER_SILENCE;
     group->reads_max = BLOCK_OPERATIONS_MAX;
     group->patience_ns = ROUTER_PATIENCE_MIN_NS;
     group->turn = (uint32_t)rng_below(&router->rng, GROUP_REPLICAS_MAX);
@@ -160,6 +161,12 @@ void router_avoid_host(struct router *router, const char *address)
             next_in_turn(router, group);
         }
     }
+}
+
+void router__group_follow(struct router *router, struct group *group, const char *leader)
+{
+    set_leader(router, group, leader);
+    router__group_answered(group);
 }
 
 void router__group_rest(struct router *router, struct group *group, uint64_t now_ns)
@@ -308,11 +315,15 @@ void router__batch_unlink(struct router *router, struct batch *batch, uint64_t n
     }
     timers_clear(&router->timers, &batch->timer);
     struct group *group = batch->group;
-    group->batch_count--;
+    if (--group->batch_count == 0) {
+        timers_clear(&router->timers, &group->silence_timer);
+    }
     if (batch->replica != NULL) {
         timers_clear(&router->timers, &batch->fallback_timer);
         batch->replica->flying--;
         batch->replica->overdue_count -= batch->overdue;
+    } else if (batch->is_check) {
+        router__silence_check_ended(group);
     } else if (batch->leader_epoch == group->leader_epoch) {
         ASSERT_CMP(group->flying[batch->kind], >, 0);
         group->flying[batch->kind]--;
@@ -520,12 +531,22 @@ void router__batch_transfers(struct router *router, struct batch *batch, size_t 
     }
 }
 
+/* Where a batch goes: to a replica, as a check to an address, or else to the leader. */
+struct target {
+    struct read_replica *replica;
+    const char *check_address;
+};
+
 static struct batch *launch(struct router *router, struct group *group, uint32_t kind,
-                            struct read_replica *replica, uint32_t count, uint64_t now_ns)
+                            struct target target, uint32_t count, uint64_t now_ns)
 {
+    struct read_replica *replica = target.replica;
+    bool is_check = target.check_address != NULL;
     struct endpoint *endpoint = group->leader;
     if (replica != NULL) {
         endpoint = endpoint_ref(router, group->addresses[replica - group->replicas]);
+    } else if (is_check) {
+        endpoint = endpoint_ref(router, target.check_address);
     } else {
         endpoint->references++;
     }
@@ -535,7 +556,8 @@ static struct batch *launch(struct router *router, struct group *group, uint32_t
         .id = router->next_batch_id++,
         .group = group,
         .endpoint = endpoint,
-        .leader_epoch = replica != NULL ? 0 : group->leader_epoch,
+        .leader_epoch = replica != NULL || is_check ? 0 : group->leader_epoch,
+        .is_check = is_check,
         .replica = replica,
         .sent_ns = now_ns,
         .kind = kind,
@@ -565,7 +587,10 @@ static struct batch *launch(struct router *router, struct group *group, uint32_t
     router->buckets[batch->id % ROUTER_BATCH_BUCKETS] = batch;
     if (replica != NULL) {
         router__replica_sent(router, batch);
+    } else if (is_check) {
+        group->is_checking = true;
     } else {
+        router__silence_watch(router, group, now_ns);
         group->flying[kind]++;
         router__wave_join(router, batch);
     }
@@ -629,7 +654,7 @@ static bool send_block(struct router *router, struct group *group, uint32_t queu
         sort_picked(router, count);
     }
     pack(router, kind, count, now_ns);
-    struct batch *batch = launch(router, group, kind, replica, count, now_ns);
+    struct batch *batch = launch(router, group, kind, (struct target){.replica = replica}, count, now_ns);
     if (router->block.size >= BATCH_LARGE_BYTES) {
         router__batch_transfers(router, batch, router->block.size, now_ns);
     }
@@ -646,7 +671,19 @@ static bool ask_for_map(struct router *router, struct group *group, uint64_t now
     }
     group->wants_map = false;
     buf_clear(&router->block);
-    encode_batch(router, launch(router, group, ROUTER_READS, NULL, 0, now_ns), out);
+    encode_batch(router, launch(router, group, ROUTER_READS, (struct target){}, 0, now_ns), out);
+    return true;
+}
+
+static bool send_check(struct router *router, struct group *group, uint64_t now_ns,
+                       struct router_batch *out)
+{
+    const struct target target = {.check_address = router__silence_take_check(router, group, now_ns)};
+    if (target.check_address == NULL) {
+        return false;
+    }
+    buf_clear(&router->block);
+    encode_batch(router, launch(router, group, ROUTER_READS, target, 0, now_ns), out);
     return true;
 }
 
@@ -665,7 +702,7 @@ bool router_next_batch(struct router *router, uint64_t now_ns, struct router_bat
                 return true;
             }
         }
-        if (ask_for_map(router, group, now_ns, out)) {
+        if (ask_for_map(router, group, now_ns, out) || send_check(router, group, now_ns, out)) {
             return true;
         }
     }

@@ -7,6 +7,7 @@
  *   router_reply.c  answers, lost connections: what becomes of each command
  *   router_locks.c  commands that meet or release a lock
  *   router_replicas.c  follower reads and stale reads
+ *   router_silence.c   the successor of a silent leader
  *
  * A command's life:
  *
@@ -67,7 +68,7 @@ enum {
 #define ROUTER_QUERY_MAX_NS    (1 * NS_PER_S)
 #define ROUTER_AGE_NS_MAX      ((COMMAND_AGE_MS_MAX - 60 * 1000) * NS_PER_MS)
 
-enum { TIMER_COMMAND = 1, TIMER_BATCH, TIMER_GROUP, TIMER_FALLBACK, TIMER_CARRIER };
+enum { TIMER_COMMAND = 1, TIMER_BATCH, TIMER_GROUP, TIMER_FALLBACK, TIMER_CARRIER, TIMER_SILENCE };
 
 enum command_state { COMMAND_QUEUED = 1, COMMAND_HELD, COMMAND_FLYING, COMMAND_ENDED };
 
@@ -140,7 +141,8 @@ struct batch {
     uint64_t id;
     struct group *group;
     struct endpoint *endpoint;
-    uint64_t leader_epoch; /* of the group when it was sent; 0 for a replica batch */
+    uint64_t leader_epoch; /* of the group when it was sent; 0 for a replica batch or a check */
+    bool is_check;         /* router_silence.c */
     struct read_replica *replica; /* NULL: not a replica batch, and the next three are zero */
     struct timer_node fallback_timer;
     uint32_t staleness_ms;
@@ -209,6 +211,13 @@ struct group {
     uint64_t read_latency_ns; /* a moving average over batches */
     uint32_t read_turn;
     uint32_t stale_batch_count;
+    /* router_silence.c */
+    struct timer_node silence_timer;
+    uint64_t heard_ns; /* the leader's last answer */
+    bool wants_check;
+    bool is_checking;
+    uint32_t check_turn;
+    char check_address[ADDRESS_BYTES_MAX]; /* "": the next in turn */
     struct group *ready_next;
     bool ready;
     bool awaits_wave;
@@ -349,6 +358,7 @@ void router__group_ready(struct router *router, struct group *group);
  * group has moved on. */
 void router__group_declined(struct router *router, struct group *group, uint64_t epoch,
                             const char *hint, uint64_t now_ns);
+void router__group_follow(struct router *router, struct group *group, const char *leader);
 void router__group_rest(struct router *router, struct group *group, uint64_t now_ns);
 void router__group_rested(struct router *router, struct group *group);
 void router__group_answered(struct group *group);
@@ -381,6 +391,19 @@ void router__reads_answered(const struct batch *batch, uint64_t now_ns);
 
 /* ---- router_reply.c ---- */
 void router__batch_timed_out(struct router *router, struct batch *batch, uint64_t now_ns);
+/* Resets the connection, and sends the commands of its batches again. */
+void router__give_up_connection(struct router *router, struct endpoint *endpoint, uint64_t now_ns);
+
+/* ---- router_silence.c ---- */
+/* A batch has left for the group's leader. */
+void router__silence_watch(struct router *router, struct group *group, uint64_t now_ns);
+void router__silence_timer(struct router *router, struct group *group, uint64_t now_ns);
+/* Where a check must go now, or NULL. The address lives until the next call. */
+const char *router__silence_take_check(struct router *router, struct group *group, uint64_t now_ns);
+/* When the check is unlinked. If it was answered, router__silence_answered follows. */
+void router__silence_check_ended(struct group *group);
+void router__silence_answered(struct router *router, const struct batch *check, int error,
+                              const char *hint, uint64_t now_ns);
 
 /* ---- router_locks.c ---- */
 /* Completes the command's sent_context, if it still has one. */

@@ -95,7 +95,7 @@ static void lose(struct router *router, struct endpoint *endpoint, int error, bo
     router__endpoint_unref(router, endpoint);
 }
 
-static void give_up_connection(struct router *router, struct endpoint *endpoint, uint64_t now_ns)
+void router__give_up_connection(struct router *router, struct endpoint *endpoint, uint64_t now_ns)
 {
     struct reset *reset = mem_calloc(1, sizeof(*reset));
     reset->connection = endpoint->connection;
@@ -128,7 +128,7 @@ void router__batch_timed_out(struct router *router, struct batch *batch, uint64_
             batch->commands[i]->timeouts++;
         }
     }
-    give_up_connection(router, batch->endpoint, now_ns);
+    router__give_up_connection(router, batch->endpoint, now_ns);
 }
 
 void router_batch_not_sent(struct router *router, uint64_t batch_id, uint64_t now_ns)
@@ -559,6 +559,7 @@ static void learn_from_leader(struct router *router, const struct batch *batch,
         (void)snprintf(router->slowed, sizeof(router->slowed), "%s", response->header.message);
     }
     router__group_heard(batch->group, now_ns - batch->sent_ns);
+    batch->group->heard_ns = now_ns;
 }
 
 static void take_reply(struct router *router, struct endpoint *endpoint, struct bytes message,
@@ -566,7 +567,7 @@ static void take_reply(struct router *router, struct endpoint *endpoint, struct 
 {
     struct msg_batch_response response = {0};
     if (msg_batch_response_decode(message, &response) != 0) {
-        give_up_connection(router, endpoint, now_ns);
+        router__give_up_connection(router, endpoint, now_ns);
         return;
     }
     struct batch *batch = router__batch_find(router, response.batch_id);
@@ -587,15 +588,18 @@ static void take_reply(struct router *router, struct endpoint *endpoint, struct 
     bool denied = error == ERR_DENIED;
     if (error == 0 && !results_check(batch, response.results, kind, &busy_count, &denied)) {
         msg_batch_response_deinit(&response);
-        give_up_connection(router, endpoint, now_ns);
+        router__give_up_connection(router, endpoint, now_ns);
         return;
     }
     const char *hint = response.header.has_route ? response.header.route.leader_address : "";
-    if (batch->replica == NULL) {
+    if (batch->replica == NULL && !batch->is_check) {
         learn_from_leader(router, batch, &response, denied, now_ns);
     }
     router__batch_unlink(router, batch, now_ns);
-    if (error != 0 && batch->replica != NULL) {
+    if (batch->is_check) {
+        router__silence_answered(router, batch, error, hint, now_ns);
+        free_batch(router, batch);
+    } else if (error != 0 && batch->replica != NULL) {
         all_again(router, batch, error, false, now_ns);
     } else if (error != 0) {
         batch_refused(router, batch, error, hint, now_ns);

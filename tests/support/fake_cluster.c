@@ -416,12 +416,14 @@ static bool batch_message(void *context, struct rpc_stream *stream, struct bytes
     struct buf bytes = {0};
     (void)owner;
     ASSERT(msg_batch_request_decode(message, &request) == 0);
-    ASSERT(block_check(request.operations, request.reads, FAKE_SHARDS, &header) == 0);
+    bool is_empty = request.operations.size == 0; /* it asks for the map, or who leads */
+    ASSERT(is_empty || block_check(request.operations, request.reads, FAKE_SHARDS, &header) == 0);
     pthread_mutex_lock(&cluster->mutex);
-    server->batches++;
+    server->batches += !is_empty;
     int error = judge(server, request.cluster_id);
+    error = error == 0 && is_empty ? ERR_SHARD_RANGE : error;
     fill_header(server, error, &response.header);
-    if (error == 0 || server->mode == FAKE_MUTE) {
+    if (!is_empty && (error == 0 || server->mode == FAKE_MUTE)) {
         ASSERT(block_open(request.operations, &block) == 0);
         results_put_count(&results, header.count);
         while (block_next(&block, &op) == 0) {

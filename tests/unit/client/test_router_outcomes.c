@@ -219,7 +219,7 @@ static void test_deadline_without_answer_is_unknown_for_writes_only(void **state
     struct fixture fixture = fixture_make();
     struct flight put, get;
     submit(&fixture, OP_PUT, 0);
-    submit(&fixture, OP_GET, 0);
+    assert_int_equal(submit_for(&fixture, OP_GET, 0, "", 5001 * MS), 0); /* expires second */
     take(&fixture, &put);
     take(&fixture, &get);
     fixture.now_ns += 1000 * MS;
