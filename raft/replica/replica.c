@@ -286,6 +286,7 @@ void replica_tick(struct replica *replica)
         replica__stall_tick(replica);
         replica__loss_tick(replica);
         replica__lag_tick(replica);
+        replica__apply_tick(replica);
         replica__snapshots_tick(replica);
         replica__compaction_tick(replica);
     }

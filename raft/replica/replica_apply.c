@@ -353,12 +353,22 @@ bool replica__apply_has_backlog(const struct replica *replica)
     return replica->apply_jobs == REPLICA_APPLY_JOBS_MAX && replica->handed < apply_limit(replica);
 }
 
-/* A follower for which no client waits applies once per tick, because a batch costs less than its
- * entries one by one. */
+void replica__apply_tick(struct replica *replica)
+{
+    uint32_t ticks = replica->options.heartbeat_ticks;
+    if (replica->tick_count % ticks == 0) {
+        replica->applies_often = replica->handed - replica->measured_handed > 2 * (uint64_t)ticks;
+        replica->measured_handed = replica->handed;
+    }
+}
+
+/* A busy follower for which no client waits applies once per tick, because a batch costs less than
+ * its entries one by one. */
 static bool may_postpone(const struct replica *replica, uint64_t limit)
 {
-    return replica->status.state == RAFT_FOLLOWER && replica->waiters == NULL &&
-           replica->reads_waiting == 0 && replica->next_apply_tick > replica->tick_count &&
+    return replica->applies_often && replica->status.state == RAFT_FOLLOWER &&
+           replica->waiters == NULL && replica->reads_waiting == 0 &&
+           replica->next_apply_tick > replica->tick_count &&
            limit - replica->handed < POSTPONED_ENTRIES_MAX;
 }
 

@@ -303,6 +303,8 @@ struct replica {
     size_t command_capacity;
     struct entry_waiter *waiters; /* proposed, not yet given to the apply worker */
     uint64_t next_apply_tick; /* until then, a follower may collect entries */
+    uint64_t measured_handed; /* `handed` at the start of this heartbeat interval */
+    bool applies_often;       /* more than two entries per tick in the last one */
     uint64_t durable_ns;      /* when a leader's last write became durable */
     struct entry_waiter *waiters_last;
     uint64_t waiting_bytes; /* of their entries */
@@ -526,6 +528,7 @@ void replica__found_submit(struct replica *replica, const struct raft_membership
 void replica__persist_run(struct replica_job *const *jobs, size_t count);
 
 /* replica_apply.c */
+void replica__apply_tick(struct replica *replica);
 void replica__apply_hand(struct replica *replica);
 /* Whether entries wait for a job of the apply worker to return. */
 bool replica__apply_has_backlog(const struct replica *replica);

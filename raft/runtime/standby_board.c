@@ -23,7 +23,8 @@ static _Atomic uint64_t post_counts[RAFT_QUORUM_KIND_COUNT];
 static uint32_t machine_of(const struct raft_member *member)
 {
     const char *port = strrchr(member->address, ':');
-    return crc32c_extend(0, member->address, port != nullptr ? (size_t)(port - member->address) : 0);
+    return crc32c_extend(0, member->address,
+                         port != nullptr ? (size_t)(port - member->address) : 0);
 }
 
 /* Independent of the members' order. */
@@ -62,7 +63,8 @@ static uint32_t look_up(enum raft_quorum_kind kind, const struct raft_membership
     const struct post post = posts[kind][machines % PLACES];
     pthread_mutex_unlock(&mutex);
     uint32_t standbys = 0;
-    for (uint32_t i = 0; i < members->count && post.machines == machines && post.number > seen; i++) {
+    for (uint32_t i = 0; i < members->count && post.machines == machines && post.number > seen;
+         i++) {
         for (uint32_t k = 0; k < post.standby_count; k++) {
             standbys |= (uint32_t)(post.standbys[k] == machine_of(&members->members[i])) << i;
         }

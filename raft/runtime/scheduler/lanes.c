@@ -113,10 +113,10 @@ static struct thread_usage thread_usage(void)
     (void)getrusage(RUSAGE_THREAD, &usage);
     struct timeval cpu;
     timeradd(&usage.ru_utime, &usage.ru_stime, &cpu);
-    return (struct thread_usage){
-        .at_ns = clock_now_ns(clock_system()),
-        .cpu_ns = ((uint64_t)cpu.tv_sec * NS_PER_S) + ((uint64_t)cpu.tv_usec * NS_PER_US),
-        .sleep_count = usage.ru_nvcsw};
+    return (struct thread_usage){.at_ns = clock_now_ns(clock_system()),
+                                 .cpu_ns = ((uint64_t)cpu.tv_sec * NS_PER_S) +
+                                           ((uint64_t)cpu.tv_usec * NS_PER_US),
+                                 .sleep_count = usage.ru_nvcsw};
 }
 
 /* How long this thread has waited for a core; 0 if it has also waited for something else. */

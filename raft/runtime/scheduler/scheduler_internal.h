@@ -28,7 +28,7 @@ struct lane {
     struct routine *routine; /* runs this lane, and those that follow it by `next` */
     struct job_list jobs;    /* that wait */
     bool is_claimed;
-    bool may_block;    /* as of the member's last round, as is the next */
+    bool may_block; /* as of the member's last round, as is the next */
     bool may_return_late;
     struct lane *next; /* belongs to its holder */
     _Atomic uint64_t slow_until_ns;

@@ -97,6 +97,42 @@ static void test_lag_is_bounded_by_time_entries_and_bytes(void **state)
     pump_destroy(pump);
 }
 
+static void test_suggested_standbys_replace_the_chosen_ones(void **state)
+{
+    (void)state;
+    enum { SECOND = 1U << 1, THIRD = 1U << 2 };
+    struct pump *pump = create_busy(3);
+    struct raft_core *core = pump->nodes[1].core;
+    assert_int_equal(raft_core_take_standbys(core, RAFT_QUORUM_APPEND), THIRD);
+    raft_core_suggest_standbys(core, RAFT_QUORUM_APPEND, SECOND | THIRD); /* leaves no quorum */
+    pump_commit(pump, 1, "a");
+    assert_int_equal(lag_of(pump, 2), 0);
+    assert_int_equal(raft_core_take_standbys(core, RAFT_QUORUM_APPEND), 0);
+    raft_core_suggest_standbys(core, RAFT_QUORUM_APPEND, SECOND);
+    pump_commit(pump, 1, "a");
+    assert_int_equal(lag_of(pump, 2), 1);
+    assert_int_equal(lag_of(pump, 3), 0);
+    pump_destroy(pump);
+}
+
+static void test_write_is_awaited_only_if_it_can_commit_an_entry(void **state)
+{
+    (void)state;
+    struct pump *pump = create_busy(3);
+    assert_false(raft_core_awaits_writes(pump->nodes[1].core));
+    assert_false(raft_core_awaits_writes(pump->nodes[2].core));
+    for (size_t id = 1; id <= 3; id++) {
+        pump->nodes[id].disk_waits = true;
+    }
+    (void)pump_propose(pump, 1, "a");
+    pump_settle(pump);
+    assert_false(raft_core_awaits_writes(pump->nodes[1].core));
+    pump->nodes[2].disk_waits = false;
+    pump_settle(pump);
+    assert_true(raft_core_awaits_writes(pump->nodes[1].core));
+    pump_destroy(pump);
+}
+
 static void test_reads_do_not_hide_a_stalled_disk(void **state)
 {
     (void)state;
@@ -181,6 +217,8 @@ int main(void)
         cmocka_unit_test(test_busy_leader_sends_only_to_a_quorum),
         cmocka_unit_test(test_idle_leader_defers_nothing),
         cmocka_unit_test(test_lag_is_bounded_by_time_entries_and_bytes),
+        cmocka_unit_test(test_suggested_standbys_replace_the_chosen_ones),
+        cmocka_unit_test(test_write_is_awaited_only_if_it_can_commit_an_entry),
         cmocka_unit_test(test_reads_do_not_hide_a_stalled_disk),
         cmocka_unit_test(test_unreachable_follower_is_replaced_at_once),
         cmocka_unit_test(test_leader_with_the_slowest_disk_has_no_standby),
