@@ -22,10 +22,6 @@
 #include <sys/resource.h>
 #include <unistd.h>
 
-#ifdef __SANITIZE_ADDRESS__
-#include <sanitizer/lsan_interface.h>
-#endif
-
 enum {
     TICK_MS = 1000,
     CONNECT_RETRY_MS = 500,
@@ -192,9 +188,7 @@ void gateway_run(const struct gateway_service *service)
     }
     exit_code = serve();
     log_stderr_flush();
-#ifdef __SANITIZE_ADDRESS__
-    __lsan_do_leak_check(); /* _exit() skips it */
-#endif
+    fiber_check_leaks();
     _exit(exit_code); /* exit() would destroy library state that other threads still use */
 }
 

@@ -28,7 +28,7 @@
 #include <ucontext.h>
 
 #ifdef __SANITIZE_ADDRESS__
-#include <sanitizer/common_interface_defs.h>
+#include <sanitizer/asan_interface.h>
 #include <sanitizer/lsan_interface.h>
 #define ANNOUNCE_SWITCH(saved, bottom, size) __sanitizer_start_switch_fiber(saved, bottom, size)
 #define CONFIRM_SWITCH(saved, bottom, size)  __sanitizer_finish_switch_fiber(saved, bottom, size)
@@ -67,6 +67,8 @@ struct fiber {
     fiber_fn run; /* NULL once it has returned */
     void *context;
     void *stack;
+    void *fake_stack; /* where the address sanitizer keeps its local variables */
+    LIST_ENTRY(fiber) link;
     bool entered;
     jmp_buf registers;
     ucontext_t entry;
@@ -86,6 +88,7 @@ struct start {
 
 /* Compilers keep its address across calls, so a function must not read it after changing threads. */
 static _Thread_local struct fiber *current __attribute__((tls_model("initial-exec")));
+static LIST_HEAD(, fiber) fibers = LIST_HEAD_INITIALIZER(fibers);
 static ARRAY(struct fiber *) idle;
 static STAILQ_HEAD(, start) starts = STAILQ_HEAD_INITIALIZER(starts);
 static size_t stack_count;
@@ -115,6 +118,7 @@ static int64_t thread_cpu_ns(void)
 
 static void destroy(struct fiber *fiber)
 {
+    LIST_REMOVE(fiber, link);
     FORGET_STACK(fiber->stack);
     munmap(fiber->stack, FIBER_STACK_BYTES);
     free(fiber);
@@ -215,12 +219,11 @@ static void make_runnable(void *context)
 
 static void switch_from(struct fiber *fiber)
 {
-    void *saved = NULL;
-    ANNOUNCE_SWITCH(&saved, fiber->host_stack, fiber->host_stack_bytes);
+    ANNOUNCE_SWITCH(&fiber->fake_stack, fiber->host_stack, fiber->host_stack_bytes);
     if (_setjmp(fiber->registers) == 0) {
         _longjmp(fiber->host_registers, 1);
     }
-    CONFIRM_SWITCH(saved, &fiber->host_stack, &fiber->host_stack_bytes);
+    CONFIRM_SWITCH(fiber->fake_stack, &fiber->host_stack, &fiber->host_stack_bytes);
 }
 
 void fiber_suspend(void)
@@ -270,6 +273,7 @@ static struct fiber *create(void)
     fiber->item.context = fiber;
     fiber->wake = (struct loop_task){.run = make_runnable, .context = fiber};
     fiber->stack = stack;
+    LIST_INSERT_HEAD(&fibers, fiber, link);
     return fiber;
 }
 
@@ -361,6 +365,35 @@ void fiber_trim_stacks(void)
     while (idle.count > 0) {
         destroy(idle.items[--idle.count]);
     }
+}
+
+#ifdef __SANITIZE_ADDRESS__
+/* The leak check scans the fake stacks of threads, but not those of suspended fibers. The real stack
+ * points to each frame that is in use there. */
+[[gnu::no_sanitize_address]] static void announce_fake_frames(const struct fiber *fiber)
+{
+    void *const *words = fiber->stack;
+    for (size_t i = GUARD_BYTES / sizeof(*words); i < FIBER_STACK_BYTES / sizeof(*words); i++) {
+        void *begin;
+        void *end;
+        if (words[i] != NULL &&
+            __asan_addr_is_in_fake_stack(fiber->fake_stack, words[i], &begin, &end) != NULL) {
+            __lsan_register_root_region(begin, (size_t)((char *)end - (char *)begin));
+        }
+    }
+}
+#endif
+
+void fiber_check_leaks(void)
+{
+#ifdef __SANITIZE_ADDRESS__
+    for (const struct fiber *at = LIST_FIRST(&fibers); at != NULL; at = LIST_NEXT(at, link)) {
+        if (at->run != NULL) {
+            announce_fake_frames(at);
+        }
+    }
+    __lsan_do_leak_check();
+#endif
 }
 
 struct fiber *fiber_current(void)

@@ -40,6 +40,9 @@ size_t fiber_stack_depth(void);
 void fiber_shrink_stack(void);
 /* Returns the stack memory of finished fibers to the system. */
 void fiber_trim_stacks(void);
+/* With the address sanitizer, ends the process if it has leaked memory. What a suspended fiber holds is
+ * no leak. Call it before _exit(), which skips that check. */
+void fiber_check_leaks(void);
 /* Call it about once a second. It adapts to the address space, and starts waiting fibers. */
 void fiber_tick(void);
 

@@ -12,10 +12,6 @@
 #include <stdio.h>
 #include <unistd.h>
 
-#ifdef __SANITIZE_ADDRESS__
-#include <sanitizer/lsan_interface.h>
-#endif
-
 enum {
     POLL_MS = 100,
     RETRY_MS = 250,
@@ -278,8 +274,6 @@ void import__run(const struct import_options *parsed)
     loop_init();
     fiber_start(options->is_source_lost ? salvage : run, NULL);
     loop_run();
-#ifdef __SANITIZE_ADDRESS__
-    __lsan_do_leak_check(); /* _exit() skips it */
-#endif
+    fiber_check_leaks();
     _exit(EXIT_SUCCESS);
 }
