@@ -191,8 +191,10 @@ static void arrive(struct model *model, const struct event *event)
         return; /* deaf: no answer, ever */
     }
     int error = refusal(model, group, replica);
+    bool is_check = request.operations.size == 0;
+    error = error == 0 && is_check ? ERR_SHARD_RANGE : error;
     response.batch_id = request.batch_id;
-    if (error == 0 || (error == ERR_LEADER_LOST && rng_chance(&model->rng, 1, 2))) {
+    if (!is_check && (error == 0 || (error == ERR_LEADER_LOST && rng_chance(&model->rng, 1, 2)))) {
         serve(model, group, &request, &results, routes, &response.route_count);
         response.routes = routes;
         response.results = buf_view(&results);
@@ -258,7 +260,9 @@ static void send_all(struct model *model)
     struct flight flight;
     uint64_t connection;
     while (router_next_batch(fixture->router, fixture->now_ns, &flight.batch)) {
-        take_apart(&flight);
+        if (flight.batch.count > 0) {
+            take_apart(&flight);
+        }
         if (rng_chance(&model->rng, 1, 100)) {
             router_batch_not_sent(fixture->router, flight.batch.id, fixture->now_ns);
             flight_end(&flight);
