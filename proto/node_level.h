@@ -27,7 +27,8 @@ enum node_level {
     NODE_LEVEL_V0_3 = 10,
     /* Large transactions, and log entries with precise times. */
     NODE_LEVEL_V0_4 = 11,
-    /* Only gateways and restores write the gateways' rows. Storage quotas use allowances. */
+    /* Only gateways and restores write the gateways' rows. Storage quotas use allowances.
+     * FINISH reports and records only the version of its own part. */
     NODE_LEVEL_V0_5 = 12,
     NODE_LEVEL_OLDEST_SERVED = NODE_LEVEL_V0_4,
     NODE_LEVEL_NEWEST = NODE_LEVEL_V0_5,

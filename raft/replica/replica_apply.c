@@ -108,6 +108,7 @@ static int fill_commands(struct apply_worker *worker, size_t at, const struct ra
             .time_ms = reader.time_ms,
             .time_us = reader.precise.log_us,
             .unix_ms = reader.precise.unix_ms,
+            .level = reader.level,
             .payload = payload,
             .result = wanted ? &worker->results[at] : NULL,
         };

@@ -244,7 +244,7 @@ static int propose_entry(struct replica *replica, struct command *commands, size
     log_time_join(replica, time_ns / NS_PER_MS);
     const struct log_entry_time time = {.log_us = time_ns / NS_PER_US,
                                         .unix_ms = clock_wall_ns(replica->env.clock) / NS_PER_MS};
-    log_entry_put_header_v3(&entry, time, (uint32_t)count);
+    log_entry_put_precise_header(&entry, replica->status.membership.level, time, (uint32_t)count);
     for (size_t i = 0; i < count; i++) {
         log_entry_put_command(&entry, commands[i].payload);
     }

@@ -14,10 +14,11 @@ struct sm_command {
     struct raft_position position;
     /* log time: never goes back along the log, never jumps with a machine's clock */
     uint64_t time_ms;
-    /* Log time more precisely, and the proposer's wall clock. Both are 0 below NODE_LEVEL_V0_4, which
-     * gives the entry's level. Their values only date changes for watchers. */
+    /* Log time more precisely, and the proposer's wall clock. Their values only date changes for
+     * watchers. These three are 0 below NODE_LEVEL_V0_4. */
     uint64_t time_us;
     uint64_t unix_ms;
+    uint32_t level;       /* the group's feature level when the entry was proposed */
     struct bytes payload; /* as proposed */
     struct buf *result;   /* append the answer here; NULL when nobody waits on this replica */
     /* The path of a durable file with the payload's attached_bytes, not to be changed or removed; NULL: there is none. It

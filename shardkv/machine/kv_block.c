@@ -501,7 +501,7 @@ static int run_counted(struct block_run *block, const struct coming_op *coming,
     block->flags |= result->error == ERR_UNSUPPORTED || result->error == ERR_SHARD_RANGE
                         ? KV_RESULT_REFUSED
                         : 0;
-    if (reads.value_bytes > 0 && machine->block_is_v0_4) {
+    if (reads.value_bytes > 0 && machine->block_level >= NODE_LEVEL_V0_4) {
         apply_cost_add(&machine->cost, &coming->op, result, reads, machine->keeps_changes);
     }
     return error;
@@ -531,7 +531,7 @@ int kv__apply_block(struct kv_machine *machine, const struct sm_command *command
     struct block_run block = {
         .machine = machine, .header = &reader.header, .time_ms = command->time_ms};
     machine->block_age_ms = reader.header.age_ms;
-    machine->block_is_v0_4 = command->time_us != 0;
+    machine->block_level = command->level;
     size_t flags_at = 0;
     if (out != NULL) {
         flags_at = out->size;

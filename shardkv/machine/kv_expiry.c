@@ -197,7 +197,7 @@ int kv__remove_if_ended(struct kv_machine *machine, const struct kv_row_change *
         return 0;
     }
     int error = kv__remove_if_hidden(machine, write);
-    if (error != 0 || !machine->block_is_v0_4 ||
+    if (error != 0 || machine->block_level < NODE_LEVEL_V0_4 ||
         !kv__has_ended(machine, write->shard, machine->shards[write->shard].first_end_ms)) {
         return error;
     }

@@ -2,6 +2,7 @@
 #ifndef SHARDKV_MACHINE_KV_MACHINE_INTERNAL_H
 #define SHARDKV_MACHINE_KV_MACHINE_INTERNAL_H
 
+#include "proto/node_level.h"
 #include "shardkv/machine/count/key_index.h"
 #include "shardkv/machine/data_row.h"
 #include "shardkv/machine/keys.h"
@@ -130,7 +131,7 @@ struct kv_machine {
     struct kv_renewals renewals;
     struct kv_waiters waiters;
     uint64_t block_age_ms; /* of the block that is being applied, and: */
-    bool block_is_v0_4;    /* it was logged at NODE_LEVEL_V0_4 or later */
+    uint32_t block_level;  /* the feature level at which it was logged */
     _Atomic uint64_t
         promised_bytes; /* txns.chunk_step_bytes after the last batch, for any thread */
     _Atomic uint64_t finished_bytes; /* see kv_machine_finished_bytes */

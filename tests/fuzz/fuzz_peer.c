@@ -46,7 +46,7 @@ static void fuzz_log_entry(struct bytes bytes)
     if (bytes.data[0] == 1) {
         log_entry_put_header(&again, entry.time_ms, entry.count);
     } else {
-        log_entry_put_header_v3(&again, entry.precise, entry.count);
+        log_entry_put_precise_header(&again, entry.level, entry.precise, entry.count);
     }
     struct bytes command;
     int error;

@@ -133,6 +133,9 @@ void kv_replica_apply(struct kv_replica *replica, const struct kv_log *log, uint
             .position = {command->index, 1},
             .time_ms = command->time_ms,
             .time_us = log->is_v0_4 ? command->time_ms * 1000 : 0,
+            .level = log->is_v0_5   ? NODE_LEVEL_V0_5
+                     : log->is_v0_4 ? NODE_LEVEL_V0_4
+                                    : 0,
             .payload = blob_view(command->payload),
             .result = results,
         };

@@ -28,6 +28,7 @@ struct kv_log {
     size_t count;
     size_t capacity;
     bool is_v0_4; /* its entries have precise times */
+    bool is_v0_5; /* and the rules of that level */
     uint64_t last_index;
     uint64_t time_ms;
 };

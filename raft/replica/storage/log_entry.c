@@ -2,8 +2,13 @@
 #include "raft/replica/storage/log_entry.h"
 
 #include "base/assert.h"
+#include "proto/node_level.h"
 
-enum { VERSION_1 = 1, VERSION_3 = 3 }; /* a first byte of 2 marks a stub (attachment.h) */
+enum {
+    VERSION_1 = 1,
+    VERSION_3 = 3,
+    VERSION_4 = 4
+}; /* a first byte of 2 marks a stub (attachment.h) */
 
 static void put_count(struct buf *out, uint32_t count)
 {
@@ -19,9 +24,10 @@ void log_entry_put_header(struct buf *out, uint64_t time_ms, uint32_t count)
     put_count(out, count);
 }
 
-void log_entry_put_header_v3(struct buf *out, struct log_entry_time time, uint32_t count)
+void log_entry_put_precise_header(struct buf *out, uint32_t level, struct log_entry_time time,
+                                  uint32_t count)
 {
-    put_u8(out, VERSION_3);
+    put_u8(out, level >= NODE_LEVEL_V0_5 ? VERSION_4 : VERSION_3);
     put_u64(out, time.log_us);
     put_varint(out, time.unix_ms);
     put_count(out, count);
@@ -38,7 +44,10 @@ int log_entry_open(struct bytes entry, struct log_entry_reader *out)
     uint8_t version = get_u8(&reader);
     uint64_t time_ms = get_u64(&reader);
     struct log_entry_time precise = {0};
-    if (version == VERSION_3) {
+    uint32_t level = version == VERSION_4   ? NODE_LEVEL_V0_5
+                     : version == VERSION_3 ? NODE_LEVEL_V0_4
+                                            : 0;
+    if (level != 0) {
         precise = (struct log_entry_time){.log_us = time_ms, .unix_ms = get_varint(&reader)};
         time_ms /= 1000;
     }
@@ -46,14 +55,17 @@ int log_entry_open(struct bytes entry, struct log_entry_reader *out)
     if (reader.failed) {
         return ERR_CORRUPT;
     }
-    if (version != VERSION_1 && version != VERSION_3) {
+    if (version != VERSION_1 && level == 0) {
         return ERR_UNSUPPORTED;
     }
     if (count == 0 || count > LOG_ENTRY_COMMANDS_MAX) {
         return ERR_CORRUPT;
     }
-    *out = (struct log_entry_reader){
-        .reader = reader, .time_ms = time_ms, .precise = precise, .count = (uint32_t)count};
+    *out = (struct log_entry_reader){.reader = reader,
+                                     .time_ms = time_ms,
+                                     .precise = precise,
+                                     .level = level,
+                                     .count = (uint32_t)count};
     return 0;
 }
 

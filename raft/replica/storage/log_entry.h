@@ -1,9 +1,10 @@
 /* What a RAFT_ENTRY_COMMAND's payload holds: many commands and the log time they share.
  *
- *     u8     version       1, or 3 from NODE_LEVEL_V0_4 on
- *     u64    time          log time in milliseconds (version 1) or microseconds (version 3). Its
+ *     u8     version       1, 3 at NODE_LEVEL_V0_4, or 4 at NODE_LEVEL_V0_5. It selects the rules
+ *                          by which the commands apply
+ *     u64    time          log time in milliseconds (version 1) or microseconds (later ones). Its
  *                          milliseconds are never below those of an earlier entry
- *     varint unix_ms       only in version 3: the leader's wall clock, for watchers
+ *     varint unix_ms       not in version 1: the leader's wall clock, for watchers
  *     varint count         1 .. LOG_ENTRY_COMMANDS_MAX
  *     count x sized command
  *
@@ -27,13 +28,16 @@ struct log_entry_time {
     uint64_t log_us;
     uint64_t unix_ms;
 };
-void log_entry_put_header_v3(struct buf *out, struct log_entry_time time, uint32_t count);
+/* `level` is the group's, from NODE_LEVEL_V0_4 on. */
+void log_entry_put_precise_header(struct buf *out, uint32_t level, struct log_entry_time time,
+                                  uint32_t count);
 void log_entry_put_command(struct buf *out, struct bytes command);
 
 struct log_entry_reader {
     struct reader reader;
     uint64_t time_ms;
     struct log_entry_time precise; /* zero in version 1 */
+    uint32_t level;                /* likewise */
     uint32_t count;
     uint32_t read_count;
 };

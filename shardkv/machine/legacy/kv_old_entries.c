@@ -9,7 +9,7 @@
  *   RECOVERED      raises the versions, but makes no copy suspect                          kv_floor.c
  *   FILL           may have a row_count far above its rows, to raise a shard's version     kv_fill.c
  *   deletes        have no change number before NUMBER_DELETES                             kv_rows.c
- *   blocks         lack precise times, and the rules of `block_is_v0_4`                    kv_block.c */
+ *   blocks         lack precise times, and rules that test `block_level`                   kv_block.c */
 #include "shardkv/machine/kv_machine_internal.h"
 
 bool kv__old_hand_over_is_refused(const struct kv_machine *machine,

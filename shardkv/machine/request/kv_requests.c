@@ -130,9 +130,39 @@ static int run_resolve(struct attempt *attempt, const struct txn_part *part,
 
 /* A group leader that finishes an abandoned transaction knows only the transaction's ID. PREPARE
  * therefore stores a link: a record under that ID, whose two numbers hold the request ID. */
-static struct request_id link_id(const struct txn_part *part)
+static struct request_id link_id(const struct txn_part *part, uint64_t binding)
 {
-    return (struct request_id){{part->id.part[0], part->id.part[1]}};
+    return (struct request_id){{part->id.part[0] ^ binding, part->id.part[1]}};
+}
+
+/* A merge can bring one part of a transaction into the shard that has finished another. The link and
+ * the FINISH of that other part must not get this one's version, so they are matched by key. Returns
+ * the prepared part if that applies. In a large transaction, only one chunk has a version. */
+static const struct txn_entry *find_movable(const struct attempt *attempt,
+                                            const struct txn_part *part)
+{
+    const struct kv_machine *machine = attempt->machine;
+    uint32_t shard = attempt->op->shard;
+    if (machine->block_level < NODE_LEVEL_V0_5 || !shard_map_is_range(machine->map, shard)) {
+        return NULL;
+    }
+    const struct txn_entry *entry =
+        txn_table_find(&machine->txns, shard, TXN_ROLE_PREPARED, part->id);
+    return entry != NULL && entry->chunks == NULL && entry->step_count > 0 ? entry : NULL;
+}
+
+static uint64_t binding_of(const struct txn_entry *movable)
+{
+    return movable != NULL ? request_fingerprint(0, movable->steps[0].key) : 0;
+}
+
+static bool has_key(const struct txn_entry *entry, struct bytes key)
+{
+    bool found = false;
+    for (uint32_t i = 0; i < entry->step_count && !found; i++) {
+        found = bytes_equal(entry->steps[i].key, key);
+    }
+    return found;
 }
 
 static int put_record(const struct attempt *attempt, uint32_t shard, struct request_record record)
@@ -154,8 +184,9 @@ static int run_prepare(const struct attempt *attempt, const struct txn_part *par
     if (error != 0 || result->error != 0) {
         return error;
     }
+    uint64_t binding = binding_of(find_movable(attempt, part));
     return put_record(attempt, attempt->op->shard,
-                      (struct request_record){.id = link_id(part),
+                      (struct request_record){.id = link_id(part, binding),
                                               .fingerprint = attempt->record.id.part[0],
                                               .version = attempt->record.id.part[1]});
 }
@@ -163,13 +194,21 @@ static int run_prepare(const struct attempt *attempt, const struct txn_part *par
 static int run_finish(const struct attempt *attempt, const struct txn_part *part,
                       struct op_result *result)
 {
+    const struct txn_entry *movable = find_movable(attempt, part);
+    uint64_t binding = binding_of(movable);
+    bool is_other_part = movable != NULL && !has_key(movable, attempt->op->key);
     int error = attempt->run(attempt->machine, attempt->op, result);
     uint64_t version = result->version & ~RESULT_MORE_CHUNKS;
     if (error != 0 || result->error != 0 || version == 0) {
         return error;
     }
+    result->version = is_other_part ? 0 : result->version;
     struct request_record link;
-    error = kv__request_find(attempt->machine, attempt->op->shard, link_id(part), &link);
+    error = kv__request_find(attempt->machine, attempt->op->shard, link_id(part, binding), &link);
+    if (error == ERR_NOT_FOUND &&
+        binding != 0) { /* it may have been prepared at an earlier level */
+        error = kv__request_find(attempt->machine, attempt->op->shard, link_id(part, 0), &link);
+    }
     if (error != 0) {
         return error == ERR_NOT_FOUND ? 0 : error;
     }

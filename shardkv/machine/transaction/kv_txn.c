@@ -521,7 +521,7 @@ static int read_steps(struct txn_run *run, struct bytes steps, uint64_t options)
     int error = txn_read(steps, run->steps, &run->count);
     for (uint32_t i = 0; error == 0 && i < run->count; i++) {
         if ((run->steps[i].kind >= TXN_PUT_KEEP_TTL && options == 0) ||
-            (run->steps[i].kind == TXN_IF_RESERVED && !run->machine->block_is_v0_4)) {
+            (run->steps[i].kind == TXN_IF_RESERVED && run->machine->block_level < NODE_LEVEL_V0_4)) {
             error = ERR_INVALID;
         }
     }

@@ -252,6 +252,64 @@ static void test_two_parts_of_one_transaction_never_share_a_shard(void **state)
     assert_int_not_equal(verb(TXN_FINISH, 1, "o7").version, 0);
 }
 
+static struct op with_request(struct op op)
+{
+    static const uint8_t tag[sizeof(struct request_tag)] = {1};
+    op.request = tag;
+    op.options |= OP_OPTION_REQUEST;
+    return op;
+}
+
+/* Returns the version of the part with the last write, which has the request's tag. */
+static uint64_t finish_first_part_and_merge(void)
+{
+    assert_int_equal(SPLIT(), 0);
+    EXPECT(with_request(prepare(1, STEPS(PUT("o1")))), 0);
+    EXPECT(prepare(1, STEPS(PUT("o7"))), 0);
+    single.log.is_v0_5 = true;
+    uint64_t version = verb(TXN_FINISH, 1, "o1").version;
+    assert_int_not_equal(version, 0);
+    assert_int_equal(MERGE(), 0);
+    return version;
+}
+
+static uint64_t recorded_version(void)
+{
+    struct op op = with_request(part_op(KEY("o1"), (struct txn_part){.verb = TXN_RESOLVE}));
+    uint8_t tag[sizeof(struct request_tag)] = {1};
+    store_u64(tag + REQUEST_ID_BYTES, REQUEST_VERSION_FINGERPRINT);
+    op.request = tag;
+    struct op_result result = run(op);
+    assert_int_equal(result.error, 0);
+    return result.version;
+}
+
+static void test_repeated_finish_does_not_get_the_version_of_a_merged_part(void **state)
+{
+    (void)state;
+    single.log.is_v0_5 = true;
+    uint64_t version = finish_first_part_and_merge();
+    assert_int_equal(verb(TXN_FINISH, 1, "o1").version, 0);
+    assert_int_equal(recorded_version(), version);
+    EXPECT(txn(STEPS({.kind = TXN_IF_PRESENT, .key = KEY("o7")})), 0);
+}
+
+static void test_merged_part_does_not_replace_the_recorded_version(void **state)
+{
+    (void)state;
+    single.log.is_v0_5 = true;
+    uint64_t version = finish_first_part_and_merge();
+    assert_true(verb(TXN_FINISH, 1, "o7").version > version);
+    assert_int_equal(recorded_version(), version);
+}
+
+static void test_part_that_was_prepared_before_the_upgrade_records_its_version(void **state)
+{
+    (void)state;
+    uint64_t version = finish_first_part_and_merge();
+    assert_int_equal(recorded_version(), version);
+}
+
 static void test_large_transaction_delays_a_split_for_a_limited_time(void **state)
 {
     (void)state;
@@ -522,6 +580,9 @@ int main(void)
         TEST(test_locks_and_decisions_follow_their_keys),
         TEST(test_split_waits_for_a_part_on_both_sides_and_admits_no_other),
         TEST(test_two_parts_of_one_transaction_never_share_a_shard),
+        TEST(test_repeated_finish_does_not_get_the_version_of_a_merged_part),
+        TEST(test_merged_part_does_not_replace_the_recorded_version),
+        TEST(test_part_that_was_prepared_before_the_upgrade_records_its_version),
         TEST(test_large_transaction_delays_a_split_for_a_limited_time),
         TEST(test_chunk_that_follows_one_of_a_merged_shard_is_planned_again),
         TEST(test_repair_of_a_served_copy_waits_for_a_large_transaction),
