@@ -11,11 +11,15 @@
 #include "shardkv/move/mover_internal.h"
 
 /* Starts the next round if this one is complete. False: this one has become as large as the previous one. */
-static bool is_catching_up(struct history_copy *history, uint64_t imported)
+static bool is_catching_up(struct task *task, uint64_t imported)
 {
+    struct history_copy *history = &task->history;
     uint64_t bytes = history->round_bytes;
     if (history->last_round_bytes != 0 && bytes >= history->last_round_bytes) {
-        *history = (struct history_copy){.outrun_bytes = bytes};
+        /* A rate limit holds until the config comes. If the source refuses the handover, the next round
+         * must end after one reply, and not copy the whole backlog at that rate. */
+        bool is_limited = task->number >= KV_JOB_NAMES;
+        *history = (struct history_copy){.outrun_bytes = bytes, .last_round_bytes = is_limited};
         return false;
     }
     if (history->round_until != 0 && imported >= history->round_until) {
@@ -35,7 +39,7 @@ bool mover__copy_history(struct mover *mover, struct task *task, enum mover_verb
         return false;
     }
     uint64_t imported = mover->options.imported(mover->options.context, task->shard);
-    if (!history->final && !is_catching_up(history, imported)) {
+    if (!history->final && !is_catching_up(task, imported)) {
         return false;
     }
     struct mover_action *action = mover__call(mover, task, MOVER_HISTORY, now_ns);
