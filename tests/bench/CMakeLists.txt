@@ -7,6 +7,7 @@ skv_test_program(shardkv-scan-bench TOOL SOURCES scan.c USES client)
 skv_test_program(shardkv-range-plan-bench TOOL SOURCES range_plan.c USES cluster-policy)
 skv_test_program(shardkv-count-rows TOOL SOURCES count_rows.c USES client)
 skv_test_program(shardkv-watch-bench TOOL SOURCES watch.c USES client)
+skv_preload_library(pretend-cores secure/pretend_cores.c)
 
 skv_suite(bench SOURCES smoke_suite.c INTEGRATION Smoke)
 add_dependencies(bench_suite shardkv-bench)

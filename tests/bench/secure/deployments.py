@@ -73,10 +73,13 @@ def secure(stack, build):
     return secure_nodes(stack, build)[1]
 
 
-def secure_nodes(stack, build):
+def secure_nodes(stack, build, pretended_cores=None):
     cluster = stack.enter_context(Nodes(build))
-    cluster.common_flags = ["--memory=4GiB", SAME_PRIORITY]
+    cluster.common_flags = ["--memory=16GiB" if pretended_cores else "--memory=4GiB", SAME_PRIORITY]
     for number in (1, 2, 3):
+        if pretended_cores:
+            cluster[number].environment = {"LD_PRELOAD": str(build.resolve() / "tests/libpretend-cores.so"),
+                                           "PRETENDED_CORES": str(pretended_cores)}
         cluster[number].flags = [f"--join={cluster.join}", f"--token={cluster.token}", f"--redis-listen={cluster[number].host}:6379"]
     cluster.create()
     deployment = Deployment([f"--controllers={cluster.addresses}"], ["-h", cluster[1].host], cluster.addresses,

@@ -42,11 +42,13 @@ def native_and_redis(stack, args):
     for kind in ("get", "put"):
         yield row(f"single {kind}, p50", MS, lambda system, kind=kind: system.latency("p50", kind, 1))
         yield row(f"{kind}, 64 in flight, unbatched", RATE, lambda system, kind=kind: unbatched(system, kind))
+        yield row(f"{kind}, 64 in flight", RATE, lambda system, kind=kind: system.rate(kind, 64))
         yield row(f"{kind}, 1,000 in flight", RATE, lambda system, kind=kind: system.rate(kind, 1000))
     yield row("single transaction across groups, p50", MS, lambda system: Sample(system.ycsb("two-groups")["p50_ns"] / 1e6))
     for deployment in clusters:
         workloads(deployment, args).load_redis()
     yield row("Redis GET", RATE, lambda system: system.redis("get"))
+    yield row("Redis SET", RATE, lambda system: system.redis("set"))
     yield row("Redis SET, pipelines of 16", RATE, lambda system: system.redis("set", 16))
     yield row("Redis MSET of ten keys", RATE, lambda system: system.redis("mset"))
 

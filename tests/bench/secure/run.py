@@ -8,7 +8,8 @@ It needs an idle machine, a current release build with tests, and Valkey 9.1 or 
     PATH=$PATH:$PWD/build/valkey/bin tests/bench/secure/run.py build/release
 
 The page has the method. Further details:
-- All processes have the same priority. A node has 4 GiB of memory, or 6 GiB with an etcd gateway.
+- All processes have the same priority. A node has 4 GiB of memory, 6 GiB with an etcd gateway, or 16 GiB
+  when the number of groups is compared.
 - The system that goes first changes with each round. The other one idles meanwhile, which takes some CPU time.
 - A measurement has a warm-up of 1 s, or 0.5 s with shardkv-ycsb, and none with the Go client. That client lists all keys
   at least once, and sends 300 events to each watch stream, however long that takes.

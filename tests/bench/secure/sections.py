@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import itertools
 import signal
 import time
 
@@ -92,9 +93,21 @@ def redis(stack, args):
     yield row("GET", RATE, lambda system: system.redis("get"))
     yield row("GET, pipelines of 16", RATE, lambda system: system.redis("get", 16))
     yield row("SET", RATE, lambda system: system.redis("set"))
+    yield row("SET, against SET and WAITAOF 1 1", RATE, lambda system: system.redis("set"), Workloads.replicated_set)
     yield row("SET, pipelines of 16", RATE, lambda system: system.redis("set", 16))
     yield row("MSET of ten keys", RATE, lambda system: system.redis("mset"))
     yield row("LPUSH to one list", RATE, lambda system: system.redis("lpush"))
+
+
+def groups(stack, args):
+    clusters = {count: deployments.secure_nodes(stack, args.build, cores)[1] for count, cores in ((12, 16), (3, 2))}
+    for count, deployment in clusters.items():
+        assert len(set(deployment.owners)) == count, deployment.owners
+    row = Pair(*(workloads(deployment, args).load().load_redis() for deployment in clusters.values())).row
+    for kind, in_flight in itertools.product(("get", "put"), (64, 1000)):
+        yield row(f"{kind}, {in_flight:,} in flight", RATE, functools.partial(Workloads.rate, kind=kind, in_flight=in_flight))
+    for test in ("get", "set", "mset"):
+        yield row(f"Redis {test.upper()}", RATE, functools.partial(Workloads.redis, test=test))
 
 
 def etcd(stack, args):
@@ -129,5 +142,6 @@ SECTIONS = {
     "ordered": ("Ordered prefixes", "etcd", ordered),
     "redis": ("Redis gateway", "Valkey", redis),
     "etcd": ("etcd gateway", "etcd", etcd),
+    "groups": ("12 groups", "3 groups", groups),
     "failover": ("Failover", "etcd", failover),
 }

@@ -64,7 +64,14 @@ class Workloads:
                     input="".join(f"SET key:{number:012} {os.urandom(64).hex()}\n" for number in range(self.keys)))
         return self
 
+    def commands_per_second(self, *arguments):
+        text = self.output("valkey-benchmark", *self.deployment.redis_flags, "-c", 50, "-d", 128, "-r", self.keys,
+                           "--warmup", WARM_UP_S, "--duration", self.seconds, "--csv", *arguments)
+        return float(next(csv.DictReader(text.splitlines()))["rps"])
+
     def redis(self, test, pipeline=1):
-        text = self.output("valkey-benchmark", *self.deployment.redis_flags, "-t", test, "-P", pipeline, "-c", 50, "-d", 128,
-                           "-r", self.keys, "--warmup", WARM_UP_S, "--duration", self.seconds, "--csv")
-        return self.sample(float(next(csv.DictReader(text.splitlines()))["rps"]), 50 * pipeline)
+        return self.sample(self.commands_per_second("-t", test, "-P", pipeline), 50 * pipeline)
+
+    def replicated_set(self):
+        """Each SET is sent together with a WAITAOF for the syncs of the primary and one replica. The pair counts once."""
+        return self.sample(self.commands_per_second("--", "set", "key:__rand_int__", "__data__", ";", "waitaof", 1, 1, 0) / 2, 50)
