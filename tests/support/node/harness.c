@@ -9,8 +9,6 @@
 #include <stdlib.h>
 #include <string.h>
 
-static const char slot_dir[] = HARNESS_DIR;
-
 struct harness_options harness_options_default(uint64_t seed)
 {
     struct harness_options options = {
@@ -48,7 +46,9 @@ static void slot_die(struct slot *slot, enum fake_crash how);
  * under it. */
 static void slot_settle(struct slot *slot)
 {
-    if (slot->fatal && slot->replica != NULL) {
+    if (slot->harness->hosts != NULL) {
+        harness__hosts_settle(slot->harness->hosts);
+    } else if (slot->fatal && slot->replica != NULL) {
         bool power_lost = fake_vfs_is_halted(slot->disk);
         slot->harness->counters.fatals++;
         slot_die(slot, power_lost ? FAKE_CRASH_ANY : FAKE_CRASH_KEEP);
@@ -64,7 +64,7 @@ static void run_poll(void *context, void *payload, uint64_t epoch)
 {
     struct slot *slot = context;
     (void)payload;
-    if (!is_current(slot, epoch)) {
+    if (!is_current(slot, epoch) || slot->stopping) {
         return;
     }
     slot->poll_planned = false;
@@ -94,7 +94,7 @@ static void run_tick(void *context, void *payload, uint64_t epoch)
     struct slot *slot = context;
     struct harness *harness = slot->harness;
     (void)payload;
-    if (!is_current(slot, epoch)) {
+    if (!is_current(slot, epoch) || slot->stopping) {
         return;
     }
     replica_tick(slot->replica);
@@ -116,6 +116,10 @@ static void worker_begin(struct slot *slot, enum replica_worker kind)
     struct slot_worker *worker = &slot->workers[kind];
     size_t most = kind == REPLICA_PERSIST ? HARNESS_PERSIST_BATCH_MAX : 1;
     if (worker->running_count > 0 || worker->first == NULL) {
+        return;
+    }
+    if (worker->first->can_share) {
+        harness__host_plan_commit(slot);
         return;
     }
     while (worker->first != NULL && worker->running_count < most) {
@@ -142,13 +146,22 @@ static void run_jobs(void *context, void *payload, uint64_t epoch)
     }
     replica_jobs_run(worker->running, worker->running_count);
     slot_settle(slot);
-    if (!is_current(slot, epoch)) {
-        return;
+    if (is_current(slot, epoch)) {
+        harness__finish_jobs(slot, worker);
     }
+}
+
+void harness__finish_jobs(struct slot *slot, struct slot_worker *worker)
+{
+    uint64_t epoch = slot->epoch;
+    if (slot->harness->hosts != NULL && worker == &slot->workers[REPLICA_PERSIST]) {
+        harness__host_persisted(slot);
+    }
+    const struct slot_worker done = *worker; /* a returned job may make the worker begin again */
     size_t count = worker->running_count;
     worker->running_count = 0;
     for (size_t i = 0; i < count; i++) {
-        replica_job_done(worker->running[i]);
+        replica_job_done(done.running[i]);
     }
     slot_settle(slot);
     if (is_current(slot, epoch)) {
@@ -239,14 +252,21 @@ static void slot_unmake(struct slot *slot)
     machine->close(machine->context, slot->number, &slot->machine);
     slot->epoch++;
     slot->poll_planned = false;
+    slot->stopping = false;
     slot->fatal = false;
+}
+
+void harness__close(struct slot *slot)
+{
+    discard_jobs(slot);
+    slot_unmake(slot);
 }
 
 static void slot_die(struct slot *slot, enum fake_crash how)
 {
+    ASSERT(slot->harness->hosts == NULL);
     fake_vfs_halt(slot->disk); /* what the dying process still does reaches nothing */
-    discard_jobs(slot);
-    slot_unmake(slot);
+    harness__close(slot);
     fake_vfs_crash_as(slot->disk, how, &slot->harness->rng);
 }
 
@@ -259,12 +279,13 @@ static int slot_create_replica(struct slot *slot)
     }
     struct replica_options options = harness->options.replica;
     options.cluster_id = 0x5eed;
-    options.group_id = 7;
+    options.group_id = harness->group_id;
     options.replica_id = slot->number + 1;
-    options.dir = slot_dir;
+    options.dir = harness->dir;
     options.members = slot->waiting ? NULL : members;
     options.member_count = slot->waiting ? 0 : harness->options.member_count;
     options.seed = rng_next(&harness->rng);
+    options.shared_log = slot->shared_log;
     struct replica_env env = {
         .context = slot,
         .clock = &slot->clock,
@@ -302,9 +323,9 @@ int harness_start(struct harness *harness, uint32_t number)
     const struct vfs *vfs = fake_vfs_vfs(slot->disk);
     ASSERT(slot->replica == NULL);
     slot->why[0] = '\0';
-    int error = vfs_make_dirs(vfs, slot_dir);
+    int error = vfs_make_dirs(vfs, harness->dir);
     if (error == 0) {
-        error = machine->open(machine->context, number, vfs, slot_dir, &slot->machine);
+        error = machine->open(machine->context, number, vfs, harness->dir, &slot->machine);
     }
     if (error != 0) {
         snprintf(slot->why, sizeof(slot->why), "state machine: %s", err_text(error));
@@ -317,13 +338,18 @@ int harness_start(struct harness *harness, uint32_t number)
     }
     if (error != 0) {
         slot->replica = NULL;
-        if (fake_vfs_is_halted(slot->disk)) { /* a crash that was asked for during the start */
+        if (harness->hosts != NULL) {
+            slot_settle(slot);
+        } else if (fake_vfs_is_halted(slot->disk)) { /* a crash that was asked for during the start */
             fake_vfs_crash_as(slot->disk, FAKE_CRASH_ANY, &harness->rng);
         }
         return error;
     }
     if (getenv("HARNESS_TRACE") != NULL) {
         replica_set_trace(slot->replica, print_trace, slot);
+    }
+    if (harness->hosts != NULL) {
+        harness__host_started(slot);
     }
     harness->counters.starts++;
     plan_first_tick(slot);
@@ -366,9 +392,13 @@ void harness_stop(struct harness *harness, uint32_t number)
         return;
     }
     replica_stop(slot->replica);
+    slot->stopping = true;
     bool ended = harness_run_until(harness, slot_is_idle, slot, 10 * SIM_S);
     ASSERT(ended);
-    if (slot->replica != NULL) {
+    if (slot->replica != NULL && harness->hosts != NULL) {
+        slot_unmake(slot);
+        slot_settle(slot);
+    } else if (slot->replica != NULL) {
         slot_unmake(slot);
         /* locks and handles of the process end */
         fake_vfs_crash_as(slot->disk, FAKE_CRASH_KEEP, &harness->rng);
@@ -405,6 +435,9 @@ static void harness_init(struct harness *harness, const struct harness_options *
     ASSERT_CMP(options->member_count, <=, options->slot_count);
     memset(harness, 0, sizeof(*harness));
     harness->options = *options;
+    harness->network = harness;
+    harness->group_id = 7;
+    snprintf(harness->dir, sizeof(harness->dir), "%s", HARNESS_DIR);
     harness->net = options->net;
     sim_clock_init(&harness->clock);
     harness->clock.now_ns = SIM_S; /* no real clock starts at 0 */
@@ -532,10 +565,16 @@ void harness_set_waiting(struct harness *harness, uint32_t slot, bool waiting)
 
 /* ---- time ------------------------------------------------------------------------------------ */
 
+static bool step(struct harness *harness, uint64_t limit_ns)
+{
+    return harness->hosts != NULL ? harness__hosts_step(harness->hosts, limit_ns)
+                                  : sim_clock_step(&harness->clock, limit_ns);
+}
+
 void harness_run_for(struct harness *harness, uint64_t duration_ns)
 {
     uint64_t limit_ns = harness->clock.now_ns + duration_ns;
-    while (sim_clock_step(&harness->clock, limit_ns)) {
+    while (step(harness, limit_ns)) {
     }
 }
 
@@ -544,7 +583,7 @@ bool harness_run_until(struct harness *harness, harness_condition_fn condition, 
 {
     uint64_t end_ns = harness->clock.now_ns + limit_ns;
     while (!condition(harness, context)) {
-        if (!sim_clock_step(&harness->clock, end_ns)) {
+        if (!step(harness, end_ns)) {
             return condition(harness, context);
         }
     }

@@ -19,6 +19,7 @@ struct slot {
     uint32_t number;
     uint64_t epoch; /* events of an earlier life carry another */
     struct fake_vfs *disk;
+    struct shared_log *shared_log; /* of its host; NULL: none */
     struct clock clock;
     struct replica *replica; /* NULL: down */
     struct state_machine machine;
@@ -29,6 +30,7 @@ struct slot {
     struct slot_worker workers[REPLICA_WORKER_COUNT];
     struct harness_latency latency[REPLICA_WORKER_COUNT];
     bool poll_planned;
+    bool stopping; /* it is neither ticked nor polled */
     bool fatal;
     bool waiting; /* starts without members */
     bool reads_only;
@@ -45,8 +47,18 @@ struct applied_entry {
     bool known;
 };
 
+/* What the network does with a frame, or with all frames of a bundle. */
+struct harness_route {
+    unsigned copy_count; /* 0: it is lost */
+    uint64_t arrival_ns[2];
+};
+
 struct harness {
     struct harness_options options;
+    struct harness_hosts *hosts; /* NULL: each replica has a machine of its own */
+    struct harness *network;     /* whose links and `net` it uses: its own, or the first group's */
+    uint64_t group_id;
+    char dir[32];
     struct sim_clock clock;
     struct rng rng;
     struct rng net_rng;
@@ -65,9 +77,26 @@ struct harness {
 
 /* harness.c */
 void harness__plan_poll(struct slot *slot);
+/* Returns the worker's running jobs, which have run, to the replica. */
+void harness__finish_jobs(struct slot *slot, struct slot_worker *worker);
+/* Destroys the replica and its jobs. The disk keeps working. */
+void harness__close(struct slot *slot);
+
+/* harness_hosts.c; only for a harness with `hosts` */
+/* As sim_clock_step, for the clocks of all groups. */
+bool harness__hosts_step(struct harness_hosts *hosts, uint64_t limit_ns);
+/* Crashes the hosts whose disks have halted, and closes the replicas that have failed. */
+void harness__hosts_settle(struct harness_hosts *hosts);
+void harness__host_plan_commit(struct slot *slot);
+/* Records what the replica has acknowledged, and checks that it still has it after a start. */
+void harness__host_persisted(struct slot *slot);
+void harness__host_started(struct slot *slot);
+/* The route of the bundle that a frame joins if it is sent now. */
+struct harness_route harness__host_route(struct slot *from, uint32_t to);
 
 /* harness_net.c */
 void harness__send(struct slot *from, uint64_t peer, struct buf *frame);
+struct harness_route harness__draw_route(struct harness *harness, uint32_t from, uint32_t to);
 
 /* harness_check.c */
 void harness__watch(struct slot *slot);

@@ -44,7 +44,7 @@ static void deliver(void *context, void *payload, uint64_t tag)
     struct slot *slot = context;
     struct harness *harness = slot->harness;
     struct blob *frame = payload;
-    if (slot->replica != NULL && linked(harness, (uint32_t)tag, slot->number)) {
+    if (slot->replica != NULL && linked(harness->network, (uint32_t)tag, slot->number)) {
         harness->counters.frames_delivered++;
         (void)replica_receive(slot->replica, frame);
         harness__plan_poll(slot);
@@ -78,6 +78,19 @@ static uint64_t arrival_ns(struct harness *harness, uint32_t from, uint32_t to)
     return at_ns;
 }
 
+struct harness_route harness__draw_route(struct harness *harness, uint32_t from, uint32_t to)
+{
+    struct harness_route route = {};
+    if (!rng_chance(&harness->net_rng, harness->net.loss_permille, 1000)) {
+        route.copy_count =
+            rng_chance(&harness->net_rng, harness->net.duplicate_permille, 1000) ? 2 : 1;
+    }
+    for (unsigned i = 0; i < route.copy_count; i++) {
+        route.arrival_ns[i] = arrival_ns(harness, from, to);
+    }
+    return route;
+}
+
 void harness__send(struct slot *from, uint64_t peer, struct buf *bytes)
 {
     struct harness *harness = from->harness;
@@ -86,12 +99,15 @@ void harness__send(struct slot *from, uint64_t peer, struct buf *bytes)
     harness->counters.frames_sent++;
     harness->counters.bytes_sent += blob_view(frame).size;
     bool exists = peer >= 1 && peer <= harness->options.slot_count;
-    bool lost = !exists || !linked(harness, from->number, to) ||
-                harness->slots[to].replica == NULL ||
-                rng_chance(&harness->net_rng, harness->net.loss_permille, 1000);
-    if (lost) {
+    struct harness_route route = {};
+    if (exists && linked(harness->network, from->number, to) &&
+        harness->slots[to].replica != NULL) {
+        route = harness->hosts != NULL ? harness__host_route(from, to)
+                                       : harness__draw_route(harness, from->number, to);
+    }
+    if (route.copy_count == 0) {
         blob_unref(frame);
-        if (harness->net.report_losses) {
+        if (harness->network->net.report_losses) {
             sim_clock_add(&harness->clock,
                           &(struct sim_event){.at_ns = harness->clock.now_ns + SIM_MS,
                                               .run = report_loss,
@@ -100,10 +116,9 @@ void harness__send(struct slot *from, uint64_t peer, struct buf *bytes)
         }
         return;
     }
-    unsigned copies = rng_chance(&harness->net_rng, harness->net.duplicate_permille, 1000) ? 2 : 1;
-    for (unsigned i = 0; i < copies; i++) {
+    for (unsigned i = 0; i < route.copy_count; i++) {
         sim_clock_add(&harness->clock,
-                      &(struct sim_event){.at_ns = arrival_ns(harness, from->number, to),
+                      &(struct sim_event){.at_ns = route.arrival_ns[i],
                                           .run = deliver,
                                           .drop = drop_frame,
                                           .context = &harness->slots[to],
