@@ -112,6 +112,13 @@ skv_test(sim.Soak full COMMAND ${tests}/soak.sh --minutes 0.2 --no-build --build
     --results ${CMAKE_BINARY_DIR}/sim-soak/results.json
     PROPERTIES PASS_REGULAR_EXPRESSION "minutes: [1-9][0-9]* seeds .[1-9][0-9]* of whole clusters.*, 0 failed")
 
+# ---- Replica hosts: several groups on three machines, with a shared log on each (host/main.c).
+skv_test_program(host_sim SOURCES host/*.c USES test-node-harness)
+skv_test(sim.HostSweep default NO_SANITIZER COMMAND host_sim Sweep)
+skv_test(sim.HostSwarmSample default COMMAND host_sim Swarm --seed 24 --seeds 5)
+skv_test(sim.HostSweepAll full TIMEOUT 1200 COMMAND ${SHARDKV_RELEASE_DIR}/tests/host_sim SweepAll)
+skv_test(sim.HostSwarm full TIMEOUT 1200 COMMAND ${SHARDKV_RELEASE_DIR}/tests/host_sim Swarm --seeds 500)
+
 # ---- The replica placement planner, on a model of machines and Raft groups (placement/world.h).
 skv_test_program(placement_sim SOURCES placement/*.c USES cluster-placement)
 skv_test(placement.Swarm default COMMAND placement_sim Swarm --seeds 200)
