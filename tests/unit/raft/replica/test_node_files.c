@@ -2,6 +2,7 @@
  * header of a snapshot's stream. Round trips, every truncation, every flipped bit. */
 #include "support/fake_vfs.h"
 #include "support/keywords.h"
+#include "proto/node_level.h"
 #include "raft/replica/storage/damage.h"
 #include "raft/replica/storage/identity.h"
 #include "raft/replica/storage/log_entry.h"
@@ -77,9 +78,25 @@ static void test_log_entry_truncated_or_longer_is_corrupt(void **state)
     assert_int_equal(count, 3);
     buf_append(&entry, "x", 1);
     assert_int_equal(walk_entry(buf_view(&entry), &count), ERR_CORRUPT);
-    entry.data[0] = 4;
+    entry.data[0] = 5;
     assert_int_equal(walk_entry(buf_view(&entry), &count), ERR_UNSUPPORTED);
     buf_deinit(&entry);
+}
+
+/* Version 0.4.0 reads only the first. */
+static void test_log_entry_version_gives_its_level(void **state)
+{
+    (void)state;
+    for (uint32_t level = NODE_LEVEL_V0_4; level <= NODE_LEVEL_V0_5; level++) {
+        struct buf entry = {};
+        struct log_entry_reader reader;
+        log_entry_put_precise_header(&entry, level, (struct log_entry_time){7000, 9}, 1);
+        assert_int_equal(entry.data[0], level == NODE_LEVEL_V0_4 ? 3 : 4);
+        assert_int_equal(log_entry_open(buf_view(&entry), &reader), 0);
+        assert_int_equal(reader.level, level);
+        assert_int_equal(reader.time_ms, 7);
+        buf_deinit(&entry);
+    }
 }
 
 /* ---- identity -------------------------------------------------------------------------------- */
@@ -371,6 +388,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_log_entry_commands_come_back_in_order),
         cmocka_unit_test(test_log_entry_truncated_or_longer_is_corrupt),
+        cmocka_unit_test(test_log_entry_version_gives_its_level),
         cmocka_unit_test(test_identity_round_trip_keeps_everything),
         cmocka_unit_test(test_identity_any_flipped_bit_is_corrupt),
         cmocka_unit_test(test_identity_peers_are_bounded_and_forgotten_with_membership),
