@@ -8,6 +8,7 @@
 #include "base/threads/scope.h"
 #include "base/threads/cpu_count.h"
 #include "client/controller/controller_client.h"
+#include "client/controller/watch_checks.h"
 #include "node/agent.h"
 #include "raft/replica/storage/damage.h"
 #include "server/api/api.h"
@@ -326,6 +327,7 @@ static uint64_t find_controllers(const struct program *program)
 
 static enum server_exit open_mover(struct program *program)
 {
+    static struct watch_checks watch_checks = WATCH_CHECKS_INITIALIZER; /* of all replicas */
     char why[WHY_BYTES] = "";
     program->controllers_id = find_controllers(program);
     struct mover_runtime_options options = {
@@ -337,6 +339,7 @@ static enum server_exit open_mover(struct program *program)
         .controllers = program->controllers,
         .seed = program->server.node.seed ^
                 0x6d6f766572ull, /* not the sequence of the election's timeouts */
+        .watch_checks = &watch_checks,
         .config_heard = config_heard,
         .roles_heard = roles_heard,
         .roles_complete = roles_complete,

@@ -8,7 +8,10 @@
  * A connection is the core's channel. When the process has new certificates, the channel's next
  * call makes a new one; who is under way holds the former one, which closes behind the last.
  * The same happens when the channel's route (routes.h) changes between TLS and plaintext, and when
- * the channel is disconnected and its entry in the hosts file (hosts_file.h) has changed. */
+ * the channel is disconnected and its entry in the hosts file (hosts_file.h) has changed.
+ *
+ * Shared channels offer their connection in a list of their rpc. A channel withdraws the offer before
+ * it releases the connection, so the list needs no reference of its own. */
 #include "base/flags/flags.h"
 #include "base/mutant.h"
 #include "base/rpc/lifetime/handshakes.h"
@@ -109,8 +112,11 @@ struct rpc__connection {
     struct rpc__attempts *attempts; /* NULL without TLS */
     struct rpc__closer *closer;
     struct plan plan;
-    char *target;           /* the channel's, or its addresses from the hosts file */
-    uint64_t lookup_due_ns; /* under the channel's lock; 0: the address is numeric */
+    char *target; /* the channel's, or its addresses from the hosts file */
+    /* Under the lock of the channels' owner, while it is offered: */
+    const struct rpc_channel *offered_by;
+    struct rpc__connection *next_offer;
+    uint32_t tls_generation;
 };
 
 bool rpc__channel_call_not_sent(const struct rpc__connection *connection, grpc_call *call,
@@ -162,15 +168,15 @@ static uint64_t next_lookup_ns(void)
 }
 
 /* As with DNS, a working connection is kept. */
-static bool has_moved_locked(const struct rpc_channel *channel)
+static bool has_moved_locked(struct rpc_channel *channel)
 {
-    struct rpc__connection *connection = channel->connection;
-    if (connection->lookup_due_ns == 0 ||
+    const struct rpc__connection *connection = channel->connection;
+    if (channel->lookup_due_ns == 0 ||
         grpc_channel_check_connectivity_state(connection->channel, 0) == GRPC_CHANNEL_READY ||
-        clock_now_ns(clock_system()) < connection->lookup_due_ns) {
+        clock_now_ns(clock_system()) < channel->lookup_due_ns) {
         return false;
     }
-    connection->lookup_due_ns = next_lookup_ns();
+    channel->lookup_due_ns = next_lookup_ns();
     char *target = resolve_target(channel->target);
     bool has_moved = strcmp(target, connection->target) != 0;
     free(target);
@@ -251,7 +257,6 @@ static struct rpc__connection *connection_create(struct rpc *rpc, const char *ta
     struct rpc__connection *connection = mem_calloc(1, sizeof(*connection));
     atomic_init(&connection->refs, 1);
     connection->target = resolve_target(target);
-    connection->lookup_due_ns = name != NULL ? next_lookup_ns() : 0;
     rpc__handshake_prepare();
     connection->closer = rpc->closer;
     connection->channel = rpc__tls_channel_create(rpc, connection->target, plan.plaintext,
@@ -259,6 +264,67 @@ static struct rpc__connection *connection_create(struct rpc *rpc, const char *ta
     rpc__handshake_track(rpc->tls != NULL ? connection->channel : NULL);
     connection->plan = plan;
     return connection;
+}
+
+static bool can_join(const struct rpc_channel *channel, const struct rpc__connection *offer)
+{
+    const struct rpc__connection *own = channel->connection;
+    /* A failed connection waits before its next attempt, which a new one does not. */
+    return strcmp(offer->offered_by->target, channel->target) == 0 &&
+           strcmp(offer->target, own->target) == 0 && plans_equal(&offer->plan, &own->plan) &&
+           offer->tls_generation == channel->tls_generation &&
+           grpc_channel_check_connectivity_state(offer->channel, 0) !=
+               GRPC_CHANNEL_TRANSIENT_FAILURE;
+}
+
+/* Exchanges the channel's new connection for an equal one that is offered, or else offers it. */
+static void share_connection(struct rpc_channel *channel)
+{
+    struct rpc *owner = channel->owner;
+    struct rpc__connection *own = channel->connection;
+    pthread_mutex_lock(&owner->lock);
+    struct rpc__connection *offer = owner->offers;
+    while (offer != NULL && !can_join(channel, offer)) {
+        offer = offer->next_offer;
+    }
+    if (offer != NULL) {
+        atomic_fetch_add_explicit(&offer->refs, 1, memory_order_relaxed);
+        channel->connection = offer;
+    } else {
+        own->offered_by = channel;
+        own->tls_generation = channel->tls_generation;
+        own->next_offer = owner->offers;
+        owner->offers = own;
+    }
+    pthread_mutex_unlock(&owner->lock);
+    if (offer != NULL) {
+        rpc__connection_unref(own);
+    }
+}
+
+static void withdraw_connection(const struct rpc_channel *channel)
+{
+    pthread_mutex_lock(&channel->owner->lock);
+    struct rpc__connection **link = &channel->owner->offers;
+    while (*link != NULL && *link != channel->connection) {
+        link = &(*link)->next_offer;
+    }
+    if (*link != NULL) {
+        *link = (*link)->next_offer;
+    }
+    pthread_mutex_unlock(&channel->owner->lock);
+}
+
+/* The caller releases the former connection, if there is one. */
+static void renew_connection(struct rpc_channel *channel, struct plan plan)
+{
+    withdraw_connection(channel);
+    channel->tls_generation = rpc__tls_generation(channel->rpc);
+    channel->lookup_due_ns = name_of_target(channel->target) != NULL ? next_lookup_ns() : 0;
+    channel->connection = connection_create(channel->rpc, channel->target, channel->tls_name, plan);
+    if (channel->is_shared) {
+        share_connection(channel);
+    }
 }
 
 grpc_call *rpc__channel_call(struct rpc_channel *channel, const char *method, gpr_timespec deadline,
@@ -272,9 +338,7 @@ grpc_call *rpc__channel_call(struct rpc_channel *channel, const char *method, gp
     if (!plans_equal(&plan, &channel->connection->plan) || has_moved_locked(channel) ||
         (generation != channel->tls_generation && !MUTANT(channel_keeps_old_certificate))) {
         former = channel->connection;
-        channel->connection =
-            connection_create(channel->rpc, channel->target, channel->tls_name, plan);
-        channel->tls_generation = generation;
+        renew_connection(channel, plan);
     }
     struct rpc__connection *connection = channel->connection;
     atomic_fetch_add_explicit(&connection->refs, 1, memory_order_relaxed);
@@ -329,13 +393,8 @@ void rpc__channel_check_stream_locked(struct rpc_stream *stream)
     }
 }
 
-int rpc_channel_create(struct rpc *rpc, const char *address, struct rpc_channel **out)
-{
-    return rpc__channel_create(rpc, address, RPC_PROTOCOL_UNKNOWN, out);
-}
-
-int rpc__channel_create(struct rpc *rpc, const char *address, enum rpc_protocol protocol,
-                        struct rpc_channel **out)
+static int create_channel(struct rpc *rpc, const char *address, enum rpc_protocol protocol,
+                          bool is_shared, struct rpc_channel **out)
 {
     char target[300];
     const char *at = strchr(address, '@');
@@ -353,7 +412,7 @@ int rpc__channel_create(struct rpc *rpc, const char *address, enum rpc_protocol 
         channel->tls_name = mem_strdup(address);
         channel->tls_name[at - address] = '\0';
     }
-    channel->tls_generation = rpc__tls_generation(rpc);
+    channel->is_shared = is_shared && at == NULL;
     channel->protocol = protocol;
     atomic_init(&channel->refs, 1);
     pthread_mutex_init(&channel->lock, NULL);
@@ -362,13 +421,29 @@ int rpc__channel_create(struct rpc *rpc, const char *address, enum rpc_protocol 
     if (rpc->tls != NULL) {
         rpc__routes_add(rpc__tls_routes(rpc), channel);
     }
-    channel->connection = connection_create(rpc, target, channel->tls_name, plan_of(channel));
+    renew_connection(channel, plan_of(channel));
     pthread_mutex_lock(&channel->owner->lock);
     channel->owner->channels_open++;
     channel->owner->channels_live++;
     pthread_mutex_unlock(&channel->owner->lock);
     *out = channel;
     return 0;
+}
+
+int rpc_channel_create(struct rpc *rpc, const char *address, struct rpc_channel **out)
+{
+    return create_channel(rpc, address, RPC_PROTOCOL_UNKNOWN, false, out);
+}
+
+int rpc_channel_create_shared(struct rpc *rpc, const char *address, struct rpc_channel **out)
+{
+    return create_channel(rpc, address, RPC_PROTOCOL_UNKNOWN, true, out);
+}
+
+int rpc__channel_create(struct rpc *rpc, const char *address, enum rpc_protocol protocol,
+                        struct rpc_channel **out)
+{
+    return create_channel(rpc, address, protocol, false, out);
 }
 
 void rpc_channel_reset_backoff(struct rpc_channel *channel)
@@ -396,6 +471,7 @@ void rpc_channel_destroy(struct rpc_channel *channel)
         rpc_stream_cancel(RPC_CONTAINER_OF(link, struct rpc_stream, link));
     }
     pthread_mutex_unlock(&channel->lock);
+    withdraw_connection(channel);
     rpc__connection_unref(channel->connection);
     channel->connection = NULL;
     pthread_mutex_lock(&channel->owner->lock);

@@ -281,6 +281,11 @@ struct rpc_channel;
 /* gives *out. Connecting is lazy; a bad address is ERR_INVALID. With "NAME@HOST:PORT", the server's
  * certificate must name NAME instead of HOST. */
 int rpc_channel_create(struct rpc *rpc, const char *address, struct rpc_channel **out) MUST_USE;
+/* The same, for small and rare messages: the shared channels of `rpc` to one address use one
+ * connection. Once any of them is destroyed, later ones use a new connection. So a caller that
+ * replaces a channel never gets the same connection again. */
+int rpc_channel_create_shared(struct rpc *rpc, const char *address,
+                              struct rpc_channel **out) MUST_USE;
 /* takes; does not wait: calls and streams under way are cancelled and end by themselves with
  * ERR_CANCELED. */
 void rpc_channel_destroy(struct rpc_channel *channel);

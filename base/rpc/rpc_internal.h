@@ -173,6 +173,7 @@ struct rpc {
     uint32_t channels_live; /* not yet freed: open, or with a call under way */
     uint32_t servers;
     struct rpc__server_check *server_checks;
+    struct rpc__connection *offers; /* of shared channels (channel.c) */
 };
 
 #define RPC__FORWARDED_KEY "shardkv-caller-bin"
@@ -316,6 +317,7 @@ struct rpc_channel {
     struct rpc__link route_link; /* under the lock of the routes */
     enum rpc_protocol protocol;  /* of a probe; RPC_PROTOCOL_UNKNOWN: the route decides */
     bool is_for_trunk;           /* it sends no credentials */
+    bool is_shared;              /* see rpc_channel_create_shared */
     _Atomic uint32_t refs;
 
     pthread_mutex_t lock;
@@ -325,6 +327,7 @@ struct rpc_channel {
     struct rpc__link streams;
     struct rpc__connection *connection; /* a reference; NULL once destroyed */
     uint32_t tls_generation;            /* its certificates' */
+    uint64_t lookup_due_ns;             /* in the hosts file; 0: the address is numeric */
 };
 
 /* A new call on the channel's newest connection, which is given too: unref'd behind the call. */

@@ -213,7 +213,9 @@ int controller__channel(struct controller_client *client, uint32_t endpoint,
 {
     struct controller_endpoint *at = &client->endpoints[endpoint];
     if (at->channel == NULL) {
-        int error = rpc_channel_create(client->rpc, at->address, &at->channel);
+        int error = client->is_group
+                        ? rpc_channel_create(client->rpc, at->address, &at->channel)
+                        : rpc_channel_create_shared(client->rpc, at->address, &at->channel);
         if (error != 0) {
             at->channel = NULL;
             return error;

@@ -121,6 +121,10 @@ void controller_client_want_roles(struct controller_client *client, controller_r
  * has not applied: see roles_message_queue. */
 void controller_client_want_role_deltas(struct controller_client *client,
                                         controller_roles_fn changed);
+/* Before the watch: the clients that have the same `checks` check their silent watches with one query
+ * for all (watch_checks.h). It must outlive the client. NULL is fine. */
+struct watch_checks;
+void controller_client_share_checks(struct controller_client *client, struct watch_checks *checks);
 /* Before the watch: from now on a warning is logged when no controller gives a config, and why. For
  * servers; a library says nothing on its program's standard error. */
 void controller_client_warn(struct controller_client *client);

@@ -5,6 +5,7 @@
 #include "base/bytes.h"
 #include "base/rng.h"
 #include "client/controller/controller_client.h"
+#include "client/controller/watch_checks.h"
 #include "base/rpc/rpc.h"
 #include <pthread.h>
 
@@ -66,6 +67,8 @@ struct controller_watch {
     int refusal; /* what this stream's controller answered instead of a config; 0: nothing */
     struct rpc_stream *stream;
     struct rpc_timer *timer;
+    struct watch_checks *checks;   /* NULL: it shares none */
+    struct watch_position checked; /* when the last check began */
     controller_config_fn changed;
     controller_update_fn updated;      /* NULL: only whole configs are wanted */
     uint64_t first_number;             /* of the config that the first update may build on */

@@ -23,6 +23,7 @@
 
 #define UNCONFIRMED_POLL_NS (20 * NS_PER_MS)
 #define UNCONFIRMED_WARN_NS (30 * NS_PER_S)
+#define CHECK_GRACE_NS      (500 * NS_PER_MS) /* for another client's check to end */
 enum { DENIALS_FINAL = 5 }; /* a single controller may have stale rules */
 
 static void wait_and_reopen(struct controller_client *client)
@@ -236,6 +237,16 @@ static void open_stream(struct controller_client *client)
     rpc_timer_set(watch->timer, watch->heard_ns + CONTROLLER_WATCH_CHECK_NS);
 }
 
+static struct watch_position position_of(const struct controller_client *client)
+{
+    const struct controller_watch *watch = &client->watch;
+    return (struct watch_position){
+        .client_id = client->client_id,
+        .instance_id = client->instance_id,
+        .next_number = watch->next,
+        .roles_version = watch->roles_changed != NULL ? watch->roles_version : UINT64_MAX};
+}
+
 static void check_done(void *context, int error, const char *text, struct bytes reply)
 {
     struct controller_client *client = context;
@@ -258,6 +269,10 @@ static void check_done(void *context, int error, const char *text, struct bytes 
     newer = newer || error == ERR_NOT_FOUND; /* the next config is already truncated */
     newer = newer || (answered && watch->roles_changed != NULL &&
                       response.roles_version > watch->roles_version);
+    if (answered && error == ERR_CONFIG_UNKNOWN && watch->checks != NULL) {
+        watch->checked.roles_version = response.roles_version;
+        watch_checks_note(watch->checks, &watch->checked, clock_now_ns(client->clock));
+    }
     if (watch->state == WATCH_OPEN && !client->closing) {
         if (newer && watch->endpoint != client->target) {
             rpc_stream_cancel(watch->stream);
@@ -284,6 +299,7 @@ static void start_check(struct controller_client *client)
     buf_init(&request);
     msg_query_request_encode(&query, &request);
     watch->checking = true;
+    watch->checked = position_of(client);
     pthread_mutex_unlock(&client->mutex);
     int error = controller_client_call(client, METHOD_CONTROLLER_QUERY, &request,
                                        now_ns + CONTROLLER_WATCH_CHECK_NS, check_done, client);
@@ -296,6 +312,16 @@ static void start_check(struct controller_client *client)
         pthread_cond_broadcast(&client->idle);
         buf_deinit(&request);
     }
+}
+
+/* When to look again instead of checking now; 0: the check is needed. */
+static uint64_t covered_until_ns(const struct controller_client *client)
+{
+    const struct watch_position position = position_of(client);
+    uint64_t checked_ns =
+        client->watch.checks != NULL ? watch_checks_find(client->watch.checks, &position) : 0;
+    uint64_t until_ns = checked_ns + CONTROLLER_WATCH_CHECK_NS + CHECK_GRACE_NS;
+    return checked_ns != 0 && clock_now_ns(client->clock) < until_ns ? until_ns : 0;
 }
 
 static void watch_timer_fired(void *context)
@@ -318,10 +344,13 @@ static void watch_timer_fired(void *context)
         }
     } else if (watch->state == WATCH_OPEN && !client->closing && !watch->checking) {
         uint64_t due_ns = watch->heard_ns + CONTROLLER_WATCH_CHECK_NS;
+        uint64_t covered_ns = covered_until_ns(client);
         if (clock_now_ns(client->clock) < due_ns) {
             rpc_timer_set(watch->timer, due_ns);
         } else if (controller__look_again(client)) {
             rpc_stream_cancel(watch->stream);
+        } else if (covered_ns != 0) {
+            rpc_timer_set(watch->timer, covered_ns);
         } else {
             start_check(client);
         }
@@ -379,6 +408,13 @@ bool controller_client_is_denied(struct controller_client *client, char *why, si
     (void)snprintf(why, why_size, "%s", client->watch.denial);
     pthread_mutex_unlock(&client->mutex);
     return denied;
+}
+
+void controller_client_share_checks(struct controller_client *client, struct watch_checks *checks)
+{
+    pthread_mutex_lock(&client->mutex);
+    client->watch.checks = checks;
+    pthread_mutex_unlock(&client->mutex);
 }
 
 void controller_client_warn(struct controller_client *client)

@@ -796,6 +796,7 @@ int mover_runtime_start(struct mover_runtime *runtime, struct node *node,
         return error;
     }
     controller_client_warn(runtime->controllers);
+    controller_client_share_checks(runtime->controllers, runtime->options.watch_checks);
     if (runtime->options.roles_heard != NULL) {
         controller_client_want_role_deltas(runtime->controllers, roles_changed);
     }

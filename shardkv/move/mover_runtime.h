@@ -16,7 +16,8 @@ struct mover_runtime_options {
     uint64_t group_id;
     const struct clock *clock;
     struct rpc *rpc;
-    const char *controllers; /* "host:port,host:port" */
+    const char *controllers;           /* "host:port,host:port" */
+    struct watch_checks *watch_checks; /* see controller_client_share_checks; may be NULL */
     uint64_t seed;
     uint32_t sst_chunk_bytes; /* 0: the default of mover_options */
     /* Each newest config, which must not be waited with; and users and roles, on the runtime's

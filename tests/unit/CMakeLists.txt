@@ -3,7 +3,7 @@
 
 # In the integration tier, because they depend on real time or on the scheduler, or wait long for the disk.
 set(integration test_node test_node_members test_node_resumed test_scenarios_store test_client_scan test_ctl_health
-    test_store_disk_errors test_log_stderr test_large_txn)
+    test_store_disk_errors test_log_stderr test_large_txn test_watch_checks)
 # Single cases that depend on real time or need root. They form the test <program>.integration of the integration tier.
 set(test_rpc_room_integration
     test_who_reads_nothing_for_long_is_ended_and_named)
@@ -144,7 +144,7 @@ unit_tests(base/interpose server test-rpc-world)
 unit_tests(server/monitor server-monitor test-rpc-world)
 unit_tests(node node)
 unit_tests(node/web node-web)
-unit_tests(client test-fake-cluster)
+unit_tests(client test-fake-cluster test-rpc-world)
 unit_tests(server/api server-api PkgConfig::ZLIB)
 unit_tests(backup/formats backup-formats)
 unit_tests(backup backup PkgConfig::JANSSON PkgConfig::CURL PkgConfig::CRYPTO)

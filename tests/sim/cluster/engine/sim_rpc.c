@@ -340,6 +340,11 @@ int rpc_channel_create(struct rpc *rpc, const char *address, struct rpc_channel 
     return 0;
 }
 
+int rpc_channel_create_shared(struct rpc *rpc, const char *address, struct rpc_channel **out)
+{
+    return rpc_channel_create(rpc, address, out);
+}
+
 struct rpc_request {
     uint32_t references;
     struct rpc *rpc;

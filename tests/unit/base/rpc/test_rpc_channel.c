@@ -9,6 +9,15 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
+static void handle_peer(void *context, struct rpc_call *call, struct bytes request,
+                        struct blob *owner)
+{
+    (void)context, (void)request, (void)owner;
+    struct buf reply = {0};
+    buf_of_text(&reply, rpc_call_peer(call));
+    rpc_call_reply(call, &reply);
+}
+
 static int setup(void **state)
 {
     struct world *world = calloc(1, sizeof(*world));
@@ -16,6 +25,7 @@ static int setup(void **state)
     world_init(world, 2, NULL);
     world_server(world);
     assert_int_equal(rpc_server_add_unary(world->server, "/t.T/Echo", handle_echo, NULL), 0);
+    assert_int_equal(rpc_server_add_unary(world->server, "/t.T/Peer", handle_peer, NULL), 0);
     world_start(world);
     *state = world;
     return 0;
@@ -162,6 +172,65 @@ static void test_garbage_on_the_port_does_no_harm(void **state)
     call_pattern(world->channel, 100);
 }
 
+/* The client's port identifies the connection. */
+static long port_of(struct rpc_channel *channel)
+{
+    struct buf reply = {0};
+    char text[RPC_ERROR_TEXT_BYTES_MAX];
+    assert_int_equal(call_text(channel, "/t.T/Peer", "", &reply, text, sizeof(text)), 0);
+    buf_append(&reply, "", 1);
+    long port = strtol(strrchr((const char *)reply.data, ':') + 1, NULL, 10);
+    assert_true(port > 0);
+    buf_deinit(&reply);
+    return port;
+}
+
+static struct rpc_channel *shared_channel(const struct world *world, const char *address)
+{
+    struct rpc_channel *channel = NULL;
+    assert_int_equal(rpc_channel_create_shared(world->client_rpc, address, &channel), 0);
+    return channel;
+}
+
+static void test_shared_channels_use_one_connection_until_one_is_destroyed(void **state)
+{
+    struct world *world = *state;
+    struct rpc_channel *first = shared_channel(world, world->address);
+    struct rpc_channel *second = shared_channel(world, world->address);
+    long port = port_of(first);
+    assert_int_equal(port_of(second), port);
+    assert_int_not_equal(port_of(world->channel), port);
+
+    rpc_channel_destroy(second);
+    assert_int_equal(port_of(first), port);
+    second = shared_channel(world, world->address);
+    long later_port = port_of(second);
+    assert_int_not_equal(later_port, port);
+
+    rpc_channel_destroy(first);
+    first = shared_channel(world, world->address);
+    assert_int_equal(port_of(first), later_port);
+    rpc_channel_destroy(second);
+    assert_int_equal(port_of(first), later_port);
+    rpc_channel_destroy(first);
+}
+
+static void test_shared_channel_to_another_address_has_its_own_connection(void **state)
+{
+    struct world *world = *state;
+    struct outcome outcome;
+    char address[64];
+    outcome_init(&outcome);
+    address_unused(address);
+    struct rpc_channel *working = shared_channel(world, world->address);
+    struct rpc_channel *refused = shared_channel(world, address);
+    call_unsendable(refused, &outcome, 1);
+    call_pattern(working, 10);
+    rpc_channel_destroy(refused);
+    rpc_channel_destroy(working);
+    outcome_deinit(&outcome);
+}
+
 int main(void)
 {
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
@@ -173,6 +242,8 @@ int main(void)
         TEST(test_channel_address_bad_is_invalid),
         TEST(test_channel_by_name_and_by_v6_literal),
         TEST(test_garbage_on_the_port_does_no_harm),
+        TEST(test_shared_channels_use_one_connection_until_one_is_destroyed),
+        TEST(test_shared_channel_to_another_address_has_its_own_connection),
     };
 #undef TEST
     return cmocka_run_group_tests(tests, NULL, NULL);
