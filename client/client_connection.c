@@ -88,7 +88,7 @@ static void stream_closed(void *context, struct rpc_stream *stream, int error, c
         link = &(*link)->next;
     }
     *link = connection->next;
-    if (was_refused(error)) {
+    if (was_refused(error) || rpc_stream_was_not_sent(stream)) {
         router_connection_refused(client->router, connection->id, error,
                                   clock_now_ns(client->clock));
     } else {

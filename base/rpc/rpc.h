@@ -357,6 +357,8 @@ void rpc_stream_rest(struct rpc_stream *stream);
 uint64_t rpc_stream_queued_bytes(const struct rpc_stream *stream);
 /* True from before its `closed` event runs. Calls no callback. */
 bool rpc_stream_has_ended(struct rpc_stream *stream);
+/* In its `closed` event: it never had a connection, so none of its messages left this process. */
+bool rpc_stream_was_not_sent(const struct rpc_stream *stream);
 struct rpc_stream *rpc_stream_ref(struct rpc_stream *stream);
 void rpc_stream_unref(struct rpc_stream *stream);
 void rpc_stream_set_user(struct rpc_stream *stream, void *user);

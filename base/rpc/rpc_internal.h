@@ -617,6 +617,7 @@ struct rpc_stream {
     bool is_in_doubt;
     bool writable_owed;
     bool cancelled_here;
+    bool not_sent; /* set just before the `closed` event */
     enum rpc__read read;
     bool resting; /* reads on behind the next send */
     bool is_paused;

@@ -220,6 +220,8 @@ void rpc__stream_close_if_over(struct rpc_stream *stream)
     if (!stream->refused) {
         char text[RPC_ERROR_TEXT_BYTES_MAX];
         int error = closed_error(stream, has_lost_messages, text);
+        stream->not_sent = stream->channel != NULL && error != 0 && stream->trailing.count == 0 &&
+                           rpc__channel_call_not_sent(stream->connection, call, text);
         stream->events.closed(stream->context, stream, error, text);
     }
     core_parts_free(stream);
@@ -505,6 +507,11 @@ bool rpc_stream_has_ended(struct rpc_stream *stream)
     bool ended = stream->ended;
     pthread_mutex_unlock(&stream->lock);
     return ended;
+}
+
+bool rpc_stream_was_not_sent(const struct rpc_stream *stream)
+{
+    return stream->not_sent;
 }
 
 uint64_t rpc_stream_queued_bytes(const struct rpc_stream *stream)

@@ -145,7 +145,8 @@ bool router_reply(struct router *router, uint64_t connection, struct bytes messa
  * not be opened. What was sent over it without an answer may have been executed or not. Connections
  * that the router does not know are ignored. */
 void router_connection_lost(struct router *router, uint64_t connection, uint64_t now_ns);
-/* The same, but the server has said that it took nothing of what was sent over it, and why. */
+/* The same, but no server took any of its batches: it never connected, or the server refused it with
+ * `error`. */
 void router_connection_refused(struct router *router, uint64_t connection, int error,
                                uint64_t now_ns);
 /* Connections with the same `carrier_id` share messages, so their batches are kept in step. 0: this one

@@ -150,7 +150,7 @@ def to_version(name: str, answer: Answer) -> int:
     """The key's version after the command, or the exception that says how it ended."""
     if answer.outcome == _library.UNKNOWN:
         raise Unknown(
-            f"{name} may have been executed, or may be executed later: no response arrived in time; read the key to check",
+            f"{name} may have been executed, or may be executed later: an attempt was not confirmed; read the key to check",
             answer.code,
         )
     if answer.code == Code.VERSION_MISMATCH:

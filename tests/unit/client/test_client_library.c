@@ -241,6 +241,29 @@ static void test_silent_leader_leaves_a_write_unknown_and_a_read_not_done(void *
     setup_end(&setup);
 }
 
+static void deny(const struct op *op, struct op_result *result)
+{
+    (void)op;
+    result->error = ERR_DENIED;
+}
+
+static void test_refused_connection_does_not_make_a_denied_write_unknown(void **state)
+{
+    (void)state;
+    struct setup setup = setup_make(0);
+    struct skv_result result;
+    fake_server_stop(setup.one);
+    pthread_mutex_lock(&setup.cluster->mutex);
+    setup.cluster->execute = deny;
+    setup.two->refuse_count = 4; /* so that the client tries the stopped server */
+    pthread_mutex_unlock(&setup.cluster->mutex);
+    fake_server_mode(setup.two, FAKE_LEADER, setup.one->address);
+    assert_int_equal(skv_put(setup.client, "k", 1, "v", 1, TIMEOUT_MS, &result), SKV_DENIED);
+    assert_int_equal(result.outcome, SKV_NOT_DONE);
+    skv_result_free(&result);
+    setup_end(&setup);
+}
+
 static void test_silent_leader_is_left_for_the_next(void **state)
 {
     (void)state;
@@ -550,6 +573,7 @@ int main(void)
         cmocka_unit_test(test_blocking_commands_give_results),
         cmocka_unit_test(test_bad_arguments_are_refused_and_not_sent),
         cmocka_unit_test(test_silent_leader_leaves_a_write_unknown_and_a_read_not_done),
+        cmocka_unit_test(test_refused_connection_does_not_make_a_denied_write_unknown),
         cmocka_unit_test(test_silent_leader_is_left_for_the_next),
         cmocka_unit_test(test_new_config_is_learned_by_itself),
         cmocka_unit_test(test_many_appends_at_once_execute_once_each_in_few_batches),

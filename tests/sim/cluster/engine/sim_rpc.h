@@ -62,6 +62,7 @@ struct rpc_stream {
     bool resting;    /* data waits for the next send */
     bool resumed;    /* while `message` runs */
     bool delivering; /* `message` runs */
+    bool not_sent;   /* see rpc_stream_was_not_sent */
     bool ended;      /* `closed` has run or will not */
     struct conn_message *inbox_first, *inbox_last;
     struct rpc_stream *next, **link; /* of its channel or server */

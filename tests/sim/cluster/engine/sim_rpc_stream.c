@@ -41,6 +41,11 @@ void rpc_stream_unref(struct rpc_stream *stream)
     }
 }
 
+bool rpc_stream_was_not_sent(const struct rpc_stream *stream)
+{
+    return stream->not_sent;
+}
+
 static void stream_unlink(struct rpc_stream *stream)
 {
     if (stream->link != NULL) {
@@ -121,6 +126,7 @@ static void take_one(struct rpc_stream *stream, const struct conn_message *messa
         break;
     case CONN_CLOSE:
     case CONN_BROKEN:
+        stream->not_sent = message->not_sent;
         stream_end(stream, message->error, message->text);
         break;
     case CONN_OPEN:

@@ -17,6 +17,7 @@ struct side {
     struct gate finished;
     _Atomic(struct rpc_stream *) stream; /* the server's, referenced */
     _Atomic int error;
+    atomic_bool not_sent;
     char text[RPC_ERROR_TEXT_BYTES_MAX];
     _Atomic uint64_t next; /* the number the next message must carry */
     _Atomic uint64_t disorder;
@@ -129,6 +130,7 @@ static void on_closed(void *context, struct rpc_stream *stream, int error, const
     assert_int_equal(rpc_stream_send(stream, &late), ERR_UNAVAILABLE);
     buf_deinit(&late);
     atomic_store(&side->error, error);
+    atomic_store(&side->not_sent, rpc_stream_was_not_sent(stream));
     snprintf(side->text, sizeof(side->text), "%s", text);
     gate_pass(&side->closed);
 }
@@ -228,6 +230,7 @@ static void both_closed(struct fixture *fixture, int client_error, int server_er
     gate_wait(&fixture->server.closed, 1);
     assert_int_equal(atomic_load(&fixture->client.error), client_error);
     assert_int_equal(atomic_load(&fixture->server.error), server_error);
+    assert_false(atomic_load(&fixture->client.not_sent));
 }
 
 static void test_burst_of_messages_arrives_in_order(void **state)
@@ -497,6 +500,7 @@ static void test_nobody_listens_is_unavailable(void **state)
     (void)send_number(fixture->stream, 0, 0); /* queued, or refused when it has ended already */
     gate_wait(&fixture->client.closed, 1);
     assert_int_equal(atomic_load(&fixture->client.error), ERR_UNAVAILABLE);
+    assert_true(atomic_load(&fixture->client.not_sent));
     rpc_channel_destroy(channel);
 }
 
@@ -534,6 +538,7 @@ static void test_server_destroyed_mid_stream_ends_it(void **state)
     assert_int_equal(atomic_load(&fixture->server.error), ERR_CANCELED);
     rpc_stream_resume(fixture->stream); /* what had arrived is still read before the end is told */
     gate_wait(&fixture->client.closed, 1);
+    assert_false(atomic_load(&fixture->client.not_sent));
     assert_int_equal(atomic_load(&fixture->client.error), ERR_UNAVAILABLE);
     assert_in_range(atomic_load(&fixture->client.next), 1, sent - 1);
 }
