@@ -175,9 +175,11 @@ same "$work/exported" || fail "data was lost between the groups"
 
 leads_3() { "$ctl" transfer 2 --to 3 || true; [ "$(leader 2)" = 3 ]; }
 until_true 15 leads_3 || fail "replica 3 of group 2 does not lead"
+# Frozen at first: if replica 3 has stepped down and the others refuse connections, the put is surely not done.
+kill -STOP "${process[g2-1]}" "${process[g2-2]}"
+expect 3 "outcome unknown" "$ctl" put big x --timeout 1s
 end g2-1 9
 end g2-2 9
-expect 3 "outcome unknown" "$ctl" put big x --timeout 1s
 for _ in 1 2 3; do # an answer that comes at once, a refused connection, must not be lost
     expect 0 "no leader answers" "$ctl" status
 done

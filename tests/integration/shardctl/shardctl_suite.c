@@ -607,6 +607,7 @@ static void dry_run_shows_what_the_change_does(void)
     cluster_group_spec(&cluster, 1, one, sizeof(one));
     cluster_group_spec(&cluster, 2, two, sizeof(two));
     cluster_group_spec(&cluster, 3, three, sizeof(three));
+    CHECK(cluster_leader(&cluster, 0, 30) != NULL); /* a query does not wait for startup */
     check_shown_then_done("join", one, two, SHARDS, false);
     load_rows(2000);
     check_shown_then_done("join", three, NULL, SHARDS / 3, true);
