@@ -178,7 +178,7 @@ static bool collect(struct skv_client *client, bool deliver, bool send, struct r
     round->completion_count = 0;
     round->query = false;
     notice_sleep(client);
-    while (send && round->batch_count < ROUND_BATCHES_MAX) {
+    while (send && !client->is_disconnected && round->batch_count < ROUND_BATCHES_MAX) {
         struct router_batch *batch = &round->batches[round->batch_count];
         if (!router_next_batch(client->router, now_ns, batch)) {
             break;

@@ -5,6 +5,7 @@
  * router, frees the connection and its channel. */
 #include "client/client_internal.h"
 
+#include "base/assert.h"
 #include "base/rpc/bundle/bundle.h"
 #include "base/rpc/service.h"
 #include "proto/methods.h"
@@ -122,6 +123,7 @@ static struct connection *find(struct skv_client *client, uint64_t id)
 struct rpc_stream *client__connection_stream(struct skv_client *client,
                                              const struct router_batch *batch, uint64_t now_ns)
 {
+    ASSERT(!client->is_disconnected);
     struct connection *connection = find(client, batch->connection);
     if (connection == NULL) {
         connection = mem_calloc(1, sizeof(*connection));
@@ -156,6 +158,7 @@ void client__connection_cancel(struct skv_client *client, uint64_t id)
 
 void client__connections_cancel_all(struct skv_client *client)
 {
+    client->is_disconnected = true;
     for (struct connection *at = client->connections; at != NULL; at = at->next) {
         rpc_stream_cancel(at->stream);
     }

@@ -84,6 +84,9 @@ struct skv_client {
     bool query_starting;
     bool closing;
     bool stopped; /* closing, and it starts no cleanup either */
+    /* Closing has canceled all connections. The router also makes batches without commands, and one
+     * of those would open a connection that nothing cancels. */
+    bool is_disconnected;
 };
 
 /* ---- client_connection.c ---- */
