@@ -3,7 +3,7 @@
 
 #include "base/log.h"
 #include "base/rng.h"
-#include "base/threads/ticker.h"
+#include "base/threads/routine.h"
 #include "cluster/placement/topology.h"
 #include "cluster/policy/roles.h"
 #include "shardctrler/status/group_poll.h"
@@ -25,7 +25,7 @@ struct host_tracker {
     struct poller *poller;
     struct node *node;
     struct config_machine *machine;
-    struct ticker *ticker;
+    struct routine *routine;
     struct inputs checked;
     uint64_t recheck_ns; /* even with the same inputs */
 };
@@ -199,9 +199,8 @@ static bool update(struct host_tracker *tracker, const struct cluster *cluster)
     return final;
 }
 
-static void tick(void *context)
+static void tick(struct host_tracker *tracker)
 {
-    struct host_tracker *tracker = context;
     struct node_status status;
     node_status(tracker->node, &status);
     if (status.role != NODE_LEADER || status.raft.applied < status.raft.last.index) {
@@ -227,6 +226,12 @@ static void tick(void *context)
     cluster_deinit(&cluster);
 }
 
+static uint64_t run(void *context)
+{
+    tick(context);
+    return routine_next_tick(clock_now_ns(clock_system()), TICK_NS);
+}
+
 int host_tracker_create(struct rpc *rpc, struct node *node, struct config_machine *machine,
                         struct host_tracker **out)
 {
@@ -234,7 +239,11 @@ int host_tracker_create(struct rpc *rpc, struct node *node, struct config_machin
     tracker->poller = poller_create(rpc, clock_system(), STATUS_NS);
     tracker->node = node;
     tracker->machine = machine;
-    int error = ticker_create("hosts", TICK_NS, tick, tracker, &tracker->ticker);
+    const struct routine_options routine = {.name = "hosts",
+                                            .run = run,
+                                            .context = tracker,
+                                            .first_run_ns = clock_now_ns(clock_system()) + TICK_NS};
+    int error = routine_create(&routine, &tracker->routine);
     if (error != 0) {
         host_tracker_destroy(tracker);
         return error;
@@ -247,7 +256,7 @@ void host_tracker_destroy(struct host_tracker *tracker)
 {
     if (tracker != NULL) {
         poller_stop(tracker->poller);
-        ticker_destroy(tracker->ticker);
+        routine_destroy(tracker->routine);
         poller_destroy(tracker->poller);
         free(tracker);
     }

@@ -1,4 +1,4 @@
-/* See log_queue.h. Callers fill one buffer while the thread writes the other. The lock is never held
+/* See log_queue.h. Callers fill one buffer while the writer empties the other. The lock is never held
  * during I/O. Flushing reads only atomics, because a thread that aborts may hold any lock. */
 #include "base/log/log_queue.h"
 
@@ -26,14 +26,11 @@ struct activity {
 
 struct log_queue {
     struct log_queue_options options;
-    pthread_t thread;
     struct activity activity;
-    struct batch writing; /* the thread's */
+    struct batch writing; /* the writer's */
 
     pthread_mutex_t lock;
-    pthread_cond_t changed;
     struct batch waiting;
-    bool stopping;
 };
 
 static struct activity all_queues;
@@ -81,13 +78,10 @@ static void write_batch(struct log_queue *queue, const struct batch *batch)
     write_lines(queue, queue->options.keeps_newest ? lines : gap);
 }
 
-/* Waits for lines and swaps the buffers. Returns false when the queue stops. */
+/* Swaps the buffers. Returns false if no lines waited. */
 static bool take_batch(struct log_queue *queue)
 {
     pthread_mutex_lock(&queue->lock);
-    while (is_empty(&queue->waiting) && !queue->stopping) {
-        pthread_cond_wait(&queue->changed, &queue->lock);
-    }
     uint8_t *spare = queue->writing.data;
     queue->writing = queue->waiting;
     queue->waiting = (struct batch){.data = spare};
@@ -95,15 +89,13 @@ static bool take_batch(struct log_queue *queue)
     return !is_empty(&queue->writing);
 }
 
-static void *writer_main(void *context)
+void log_queue_write(struct log_queue *queue)
 {
-    struct log_queue *queue = context;
     while (take_batch(queue)) {
         write_batch(queue, &queue->writing);
         queue->activity.unwritten_batches--;
         all_queues.unwritten_batches--;
     }
-    return NULL;
 }
 
 bool log_queue_add(struct log_queue *queue, struct bytes line)
@@ -111,10 +103,10 @@ bool log_queue_add(struct log_queue *queue, struct bytes line)
     const struct log_queue_options *options = &queue->options;
     struct batch *batch = &queue->waiting;
     pthread_mutex_lock(&queue->lock);
-    if (is_empty(batch)) {
+    bool is_first = is_empty(batch);
+    if (is_first) {
         queue->activity.unwritten_batches++;
         all_queues.unwritten_batches++;
-        pthread_cond_signal(&queue->changed);
     }
     uint64_t dropped_count = 0;
     if (options->keeps_newest && line.size > options->capacity_bytes - batch->size) {
@@ -135,6 +127,9 @@ bool log_queue_add(struct log_queue *queue, struct bytes line)
     batch->dropped_count += dropped_count;
     metric_add(options->dropped, dropped_count);
     pthread_mutex_unlock(&queue->lock);
+    if (is_first) {
+        options->wake_writer(options->context);
+    }
     return fits;
 }
 
@@ -163,9 +158,16 @@ void log_queue_flush_all(void)
     (void)flush(&all_queues);
 }
 
-static void queue_free(struct log_queue *queue)
+bool log_queue_flush(struct log_queue *queue)
 {
-    pthread_cond_destroy(&queue->changed);
+    return flush(&queue->activity);
+}
+
+void log_queue_destroy(struct log_queue *queue)
+{
+    if (queue == NULL) {
+        return;
+    }
     pthread_mutex_destroy(&queue->lock);
     free(queue->waiting.data);
     free(queue->writing.data);
@@ -177,30 +179,13 @@ int log_queue_create(const struct log_queue_options *options, struct log_queue *
     struct log_queue *queue = mem_calloc(1, sizeof(*queue));
     queue->options = *options;
     pthread_mutex_init(&queue->lock, NULL);
-    pthread_cond_init(&queue->changed, NULL);
     /* Not mem_alloc, which makes large blocks resident: most of these pages are never used. */
     queue->waiting.data = malloc(options->capacity_bytes);
     queue->writing.data = malloc(options->capacity_bytes);
-    if (queue->waiting.data == NULL || queue->writing.data == NULL ||
-        thread_start(&queue->thread, options->thread_name, writer_main, queue) != 0) {
-        queue_free(queue);
+    if (queue->waiting.data == NULL || queue->writing.data == NULL) {
+        log_queue_destroy(queue);
         return ERR_BUSY;
     }
     *out = queue;
     return 0;
-}
-
-bool log_queue_destroy(struct log_queue *queue)
-{
-    if (!flush(&queue->activity)) {
-        pthread_detach(queue->thread);
-        return false;
-    }
-    pthread_mutex_lock(&queue->lock);
-    queue->stopping = true;
-    pthread_cond_signal(&queue->changed);
-    pthread_mutex_unlock(&queue->lock);
-    pthread_join(queue->thread, NULL);
-    queue_free(queue);
-    return true;
 }

@@ -1,6 +1,6 @@
-/* A bounded buffer of text lines, and a thread that writes them out. Adding a line never waits for
- * I/O and never allocates. Every line is either written whole and in order, or counted as dropped.
- * Thread-safe. */
+/* A bounded buffer of text lines, which its owner writes out on another thread, the **writer**. Adding
+ * a line never waits for I/O and never allocates. Every line is either written whole and in order, or
+ * counted as dropped. Thread-safe. */
 #ifndef BASE_LOG_QUEUE_H
 #define BASE_LOG_QUEUE_H
 
@@ -14,9 +14,9 @@ enum { LOG_QUEUE_NOTICE_BYTES = 4096 };
 
 struct log_queue;
 
-/* The callbacks run on the queue's thread. */
 struct log_queue_options {
-    const char *thread_name;
+    /* Makes the writer call log_queue_write. It must not block. The other callbacks run on the writer. */
+    void (*wake_writer)(void *context);
     /* For waiting lines. The lines that are being written can take as much again. */
     size_t capacity_bytes;
     /* On overflow, true drops all waiting lines, and false drops the new ones. */
@@ -30,15 +30,20 @@ struct log_queue_options {
     void *context;
 };
 
-/* gives *out. ERR_BUSY: the thread cannot be started. */
+/* gives *out. ERR_BUSY: the buffers cannot be allocated. */
 int log_queue_create(const struct log_queue_options *options, struct log_queue **out) MUST_USE;
 
-/* takes. Waits as log_queue_flush_all does. Returns false if lines remain unwritten: the thread then
- * keeps running, and `context` must stay valid until the process exits. */
-bool log_queue_destroy(struct log_queue *queue) MUST_USE;
+/* takes. The queue is empty, and its writer has stopped. NULL is fine. */
+void log_queue_destroy(struct log_queue *queue);
 
 /* Copies `line`, which ends with a newline. Returns false if it was dropped. */
 bool log_queue_add(struct log_queue *queue, struct bytes line);
+
+/* Writes lines until none wait. Only the writer calls it. */
+void log_queue_write(struct log_queue *queue);
+
+/* Waits as log_queue_flush_all does, for one queue. Returns false if lines remain unwritten. */
+bool log_queue_flush(struct log_queue *queue) MUST_USE;
 
 /* Waits until all queues of the process have written the lines that they hold. Gives up after one
  * second without progress, or five seconds in total. Async-signal-safe. */

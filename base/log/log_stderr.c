@@ -12,6 +12,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <poll.h>
+#include <semaphore.h>
 #include <signal.h>
 #include <stdlib.h>
 #include <string.h>
@@ -29,6 +30,7 @@ enum {
 
 /* Constant after log_stderr_start. */
 static struct log_queue *queue;
+static sem_t has_lines;
 static int original_fd = STDERR_FILENO;
 static int capture_fd = -1;
 static pid_t owner_pid; /* a forked child has none of the threads */
@@ -116,6 +118,37 @@ static void fill_standard_descriptors(void)
     }
 }
 
+static void wake_writer(void *context)
+{
+    (void)context;
+    (void)sem_post(&has_lines);
+}
+
+static void *writer_main(void *context)
+{
+    for (;;) {
+        (void)sem_wait(&has_lines);
+        log_queue_write(context);
+    }
+    return NULL;
+}
+
+/* The writer is no routine, because it must also report that the pool cannot start a thread. */
+static int start_writer(const struct log_queue_options *options)
+{
+    struct log_queue *created = NULL;
+    pthread_t thread;
+    (void)sem_init(&has_lines, 0, 0);
+    if (log_queue_create(options, &created) != 0 ||
+        thread_start(&thread, "log-writer", writer_main, created) != 0) {
+        log_queue_destroy(created);
+        return ERR_BUSY;
+    }
+    pthread_detach(thread);
+    queue = created;
+    return 0;
+}
+
 static int start_capture(void)
 {
     int ends[2];
@@ -147,13 +180,13 @@ int log_stderr_start(void)
         return ERR_BUSY;
     }
     original_fd = copy;
-    const struct log_queue_options options = {.thread_name = "log-writer",
+    const struct log_queue_options options = {.wake_writer = wake_writer,
                                               .capacity_bytes = QUEUE_BYTES,
                                               .keeps_newest = true,
                                               .dropped = &log_dropped_lines_count,
                                               .write = write_original,
                                               .format_gap = log__format_gap};
-    if (log_queue_create(&options, &queue) != 0 || start_capture() != 0) {
+    if (start_writer(&options) != 0 || start_capture() != 0) {
         return ERR_BUSY;
     }
     owner_pid = getpid();

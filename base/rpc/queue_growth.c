@@ -10,31 +10,15 @@
 enum { TURNS_PER_CHECK = 256, SATURATED_PERCENT = 85, STREAMS_PER_QUEUE = 128 };
 #define WINDOW_NS (250 * NS_PER_MS)
 
+/* If the system refuses a thread, the queues in use keep all the work. */
 static void grow(struct rpc *rpc, uint32_t from)
 {
     pthread_mutex_lock(&rpc->lock);
-    if (rpc->active_count == from && from < rpc->queue_count) {
+    if (rpc->active_count == from && from < rpc->queue_count &&
+        rpc__queue_start(&rpc->queues[from]) == 0) {
         rpc->active_count++;
-        pthread_cond_broadcast(&rpc->grown);
     }
     pthread_mutex_unlock(&rpc->lock);
-}
-
-void rpc__queue_await_use(const struct rpc__queue *queue)
-{
-    struct rpc *rpc = queue->rpc;
-    pthread_mutex_lock(&rpc->lock);
-    while (queue >= rpc->queues + rpc->active_count) {
-        pthread_cond_wait(&rpc->grown, &rpc->lock);
-    }
-    pthread_mutex_unlock(&rpc->lock);
-}
-
-void rpc__queues_use_all(struct rpc *rpc)
-{
-    for (uint32_t count = rpc->active_count; count < rpc->queue_count; count++) {
-        grow(rpc, count);
-    }
 }
 
 void rpc__queue_note_turn(struct rpc__queue *queue)

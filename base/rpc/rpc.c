@@ -1,6 +1,6 @@
 /* The process's part: completion queues, their threads, and the order of going down.
  *
- * Each queue has one thread that is always inside grpc_completion_queue_next, for ever, so an idle
+ * Each queue in use has one thread that is always inside grpc_completion_queue_next, for ever, so an idle
  * process costs nothing and a channel's connection always has someone who moves it. The thread runs
  * one tag at a time, and starts the unary answers that other threads gave meanwhile.
  *
@@ -38,14 +38,11 @@ struct rpc__queue *rpc__queue_pick(struct rpc *rpc)
     return &rpc->queues[number % rpc->active_count];
 }
 
+static _Thread_local const struct rpc *owner_of_thread;
+
 bool rpc__on_own_thread(const struct rpc *rpc)
 {
-    for (uint32_t i = 0; i < rpc->queue_count; i++) {
-        if (pthread_equal(pthread_self(), rpc->queues[i].thread)) {
-            return true;
-        }
-    }
-    return false;
+    return owner_of_thread == rpc;
 }
 
 /* The process's part this thread runs callbacks for and whose turn_end it will call after them. */
@@ -192,7 +189,7 @@ static grpc_event next_event(struct rpc__queue *queue)
 static void *queue_main(void *argument)
 {
     struct rpc__queue *queue = argument;
-    rpc__queue_await_use(queue);
+    owner_of_thread = queue->rpc;
     rpc__read_ahead_join(queue->rpc, &queue->rpc->active_count);
     bool open = true;
     while (open) {
@@ -219,11 +216,16 @@ static void *queue_main(void *argument)
     return NULL;
 }
 
+int rpc__queue_start(struct rpc__queue *queue)
+{
+    return thread_start_shared(&queue->thread, "rpc-queue", queue_main, queue);
+}
+
 void rpc_set_turn_end(struct rpc *rpc, rpc_turn_fn turn_end, void *context)
 {
+    ASSERT(!rpc__on_own_thread(rpc));
     for (uint32_t i = 0; i < rpc->queue_count; i++) {
         struct rpc__queue *queue = &rpc->queues[i];
-        ASSERT(!pthread_equal(pthread_self(), queue->thread));
         pthread_mutex_lock(&queue->turn_lock);
         ASSERT(turn_end == NULL || queue->turn_end == NULL);
         queue->turn_end = turn_end;
@@ -270,7 +272,6 @@ int rpc_create(const struct rpc_options *options, struct rpc **out)
     rpc->trunk_idle_ns = 3 * NS_PER_S;
     rpc->queue_count = options->queue_count;
     rpc->active_count = options->grows ? 1 : options->queue_count;
-    pthread_cond_init(&rpc->grown, NULL);
     for (uint32_t i = 0; i < rpc->queue_count; i++) {
         struct rpc__queue *queue = &rpc->queues[i];
         queue->rpc = rpc;
@@ -278,7 +279,7 @@ int rpc_create(const struct rpc_options *options, struct rpc **out)
         pthread_mutex_init(&queue->turn_lock, NULL);
         pthread_mutex_init(&queue->answers_lock, NULL);
         queue->answers_end = &queue->answers;
-        error = thread_start(&queue->thread, "rpc-queue", queue_main, queue);
+        error = i < rpc->active_count ? rpc__queue_start(queue) : 0;
         ASSERT_CMP(error, ==, 0); /* like memory: a process that cannot have its few threads
                                           cannot run */
     }
@@ -306,12 +307,13 @@ void rpc_destroy(struct rpc *rpc)
     if (rpc->closer != NULL) {
         rpc__closer_destroy(rpc->closer);
     }
-    rpc__queues_use_all(rpc);
     for (uint32_t i = 0; i < rpc->queue_count; i++) {
         grpc_completion_queue_shutdown(rpc->queues[i].queue);
     }
     for (uint32_t i = 0; i < rpc->queue_count; i++) {
-        pthread_join(rpc->queues[i].thread, NULL);
+        if (i < rpc->active_count) {
+            pthread_join(rpc->queues[i].thread, NULL);
+        }
         grpc_completion_queue_destroy(rpc->queues[i].queue);
         pthread_mutex_destroy(&rpc->queues[i].turn_lock);
         pthread_mutex_destroy(&rpc->queues[i].answers_lock);
@@ -325,7 +327,6 @@ void rpc_destroy(struct rpc *rpc)
         free(check);
     }
     if (rpc->base == NULL) {
-        pthread_cond_destroy(&rpc->grown);
         rpc__dialer_destroy(rpc->dialer);
         rpc__listener_destroy(rpc->listener);
         rpc__timers_destroy(rpc->timers);

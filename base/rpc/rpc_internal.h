@@ -113,10 +113,11 @@ struct rpc__queue {
     uint64_t window_cpu_ns;
 };
 
+/* Starts the queue's thread. Errors are those of thread_start. */
+int rpc__queue_start(struct rpc__queue *queue) MUST_USE;
+
 /* queue_growth.c */
-void rpc__queue_await_use(const struct rpc__queue *queue);
 void rpc__queue_note_turn(struct rpc__queue *queue);
-void rpc__queues_use_all(struct rpc *rpc);
 void rpc__count_client_stream(struct rpc *rpc, int change);
 
 /* Arms the tag and starts the batch. A refusal by the core is a bug of this room. */
@@ -151,8 +152,7 @@ struct rpc__server_check {
 struct rpc {
     struct rpc__queue queues[RPC_QUEUES_MAX];
     uint32_t queue_count;
-    _Atomic uint32_t active_count; /* the first so many queues are in use; it only rises */
-    pthread_cond_t grown;
+    _Atomic uint32_t active_count; /* the first so many queues have a thread; it only rises */
     atomic_int client_stream_count; /* of all servers */
     _Atomic uint32_t queue_next;
     uint64_t keepalive_ns;

@@ -58,7 +58,7 @@ struct crew {
 
 struct routine_pool {
     struct routine_pool **slot;
-    size_t routine_count; /* under slot_mutex */
+    size_t routine_count; /* under routine_slot_mutex */
     pthread_t dispatcher;
     pthread_mutex_t mutex;  /* guards the rest, and the crews and runners */
     pthread_cond_t changed; /* for the dispatcher */
@@ -71,8 +71,6 @@ struct routine_pool {
     uint64_t retry_ns;   /* 0: the last runner was started */
     bool is_closing;
 };
-
-static pthread_mutex_t slot_mutex = PTHREAD_MUTEX_INITIALIZER;
 
 /* ---- states; all with the pool's mutex held ---- */
 
@@ -339,13 +337,13 @@ static void pool_destroy(struct routine_pool *pool)
 int routine_create(const struct routine_options *options, struct routine **out)
 {
     struct routine_pool **slot = routine_pool_slot();
-    pthread_mutex_lock(&slot_mutex);
+    pthread_mutex_lock(&routine_slot_mutex);
     int error = *slot == NULL ? pool_create(slot) : 0;
     struct routine_pool *pool = *slot;
     if (error == 0) {
         pool->routine_count++;
     }
-    pthread_mutex_unlock(&slot_mutex);
+    pthread_mutex_unlock(&routine_slot_mutex);
     if (error != 0) {
         return error;
     }
@@ -397,12 +395,12 @@ void routine_destroy(struct routine *routine)
     struct routine_pool *pool = routine->crew->pool;
     routine_stop(routine);
     free(routine);
-    pthread_mutex_lock(&slot_mutex);
+    pthread_mutex_lock(&routine_slot_mutex);
     bool was_last = --pool->routine_count == 0;
     if (was_last) {
         *pool->slot = NULL;
     }
-    pthread_mutex_unlock(&slot_mutex);
+    pthread_mutex_unlock(&routine_slot_mutex);
     if (was_last) {
         pool_destroy(pool);
     }

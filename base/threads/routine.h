@@ -5,12 +5,15 @@
  * A routine may block for as long as it needs, because the pool has no limit. Its runs never
  * overlap, but may change threads. They are in the scope in which it was created (base/threads/scope.h),
  * and their priority does not depend on the thread that woke it. If the system refuses another
- * thread, the run waits until one is available. Routines do not survive fork(). */
+ * thread, the run waits until one is available. After fork(), the child may create routines, but must
+ * not use those that it has inherited. */
 #ifndef BASE_THREADS_ROUTINE_H
 #define BASE_THREADS_ROUTINE_H
 
 #include "base/clock.h"
 #include "base/error.h"
+
+#include <pthread.h>
 
 #define ROUTINE_IDLE_NS    (5 * NS_PER_S)
 #define ROUTINE_WHEN_WOKEN UINT64_MAX
@@ -46,5 +49,6 @@ uint64_t routine_next_tick(uint64_t now_ns, uint64_t interval_ns);
 
 /* Where the process keeps its pool. The simulator replaces it, to give each host its own. */
 struct routine_pool **routine_pool_slot(void);
+extern pthread_mutex_t routine_slot_mutex;
 
 #endif

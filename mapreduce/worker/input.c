@@ -6,7 +6,7 @@
 #include "backup/write/moment.h"
 #include "base/codec.h"
 #include "base/min_max.h"
-#include "base/threads/ticker.h"
+#include "base/threads/routine.h"
 #include "mapreduce/hex_key.h"
 #include "mapreduce/job_snapshot.h"
 #include "mapreduce/worker/broker.h"
@@ -139,9 +139,10 @@ static void read_encoded_file(struct task *task, const char *path, input_row_fn 
 
 /* A moment that nobody asks for is let go after ten minutes,
  * and user code may take longer for the rows of one piece. */
-static void keep(void *moment)
+static uint64_t keep(void *moment)
 {
     (void)moment_touch(moment, ANSWER_NS); /* the next read reports a lost view */
+    return clock_now_ns(clock_system()) + KEEP_EVERY_NS;
 }
 
 static void give_rows(struct task *task, const struct msg_scan_response *rows, input_row_fn each,
@@ -186,10 +187,14 @@ static void read_shard(struct task *task, uint32_t shard, const struct moment_ra
                        input_row_fn each, void *context)
 {
     struct moment moment;
-    struct ticker *keeper = NULL;
+    struct routine *keeper = NULL;
     atomic_store(&task->page->waits, true);
     int error = open_shard(task, shard, range, &moment);
-    if (error == 0 && ticker_create("moment-keeper", KEEP_EVERY_NS, keep, &moment, &keeper) != 0) {
+    const struct routine_options routine = {.name = "moment-keeper",
+                                            .run = keep,
+                                            .context = &moment,
+                                            .first_run_ns = clock_now_ns(clock_system()) + KEEP_EVERY_NS};
+    if (error == 0 && routine_create(&routine, &keeper) != 0) {
         task_fail(task, "cannot start a thread");
     }
     while (error == 0) {
@@ -208,7 +213,7 @@ static void read_shard(struct task *task, uint32_t shard, const struct moment_ra
         task_fail(task, "%scannot read shard %u: %s", lost ? "the job's snapshot is lost: " : "",
                   shard, moment.why[0] != '\0' ? moment.why : err_text(error));
     }
-    ticker_destroy(keeper);
+    routine_destroy(keeper);
     moment_close(&moment);
 }
 

@@ -5,7 +5,7 @@
 #include "node/fitness/reachability.h"
 
 #include "base/log.h"
-#include "base/threads/ticker.h"
+#include "base/threads/routine.h"
 #include "cluster/placement/topology.h"
 #include "node/fitness/own_port.h"
 #include "proto/methods.h"
@@ -51,8 +51,8 @@ struct reachability {
     const char *address;
     void (*changed)(void *context);
     void *context;
-    struct ticker *ticker;
-    struct neighbor neighbors[NEIGHBORS_MAX]; /* the ticker's, as are the next four */
+    struct routine *routine;
+    struct neighbor neighbors[NEIGHBORS_MAX]; /* the routine's, as are the next four */
     size_t preferred;
     bool was_reached;
     uint32_t port_offset; /* that is being probed */
@@ -316,7 +316,7 @@ static void check_contact(struct reachability *reachability, size_t count)
     reachability->cut_off_checks = is_cut_off ? reachability->cut_off_checks + 1 : 0;
 }
 
-static void check(void *context)
+static uint64_t check(void *context)
 {
     struct reachability *reachability = context;
     size_t count = 0;
@@ -341,6 +341,7 @@ static void check(void *context)
         log_event(has_failed ? LOG_WARN : LOG_INFO,
                   has_failed ? "node.unreachable" : "node.reachable", "address=%s", address);
     }
+    return clock_now_ns(clock_system()) + INTERVAL_NS;
 }
 
 void reachability_set_neighbors(struct reachability *reachability, const json_t *neighbors)
@@ -385,9 +386,12 @@ int reachability_create(struct rpc *rpc, struct rpc_server *server, const char *
     pthread_mutex_init(&reachability->mutex, NULL);
     *out = reachability;
     int error = rpc_server_add_unary(server, METHOD_NODE_CALL_BACK, handle_call_back, reachability);
-    return error != 0 ? error
-                      : ticker_create("reachability", INTERVAL_NS, check, reachability,
-                                      &reachability->ticker);
+    const struct routine_options routine = {.name = "reachability",
+                                            .run = check,
+                                            .context = reachability,
+                                            .first_run_ns =
+                                                clock_now_ns(clock_system()) + INTERVAL_NS};
+    return error != 0 ? error : routine_create(&routine, &reachability->routine);
 }
 
 void reachability_stop(struct reachability *reachability)
@@ -395,7 +399,7 @@ void reachability_stop(struct reachability *reachability)
     if (reachability == NULL) {
         return;
     }
-    ticker_destroy(reachability->ticker);
+    routine_destroy(reachability->routine);
     pthread_mutex_lock(&reachability->mutex);
     reachability->is_stopping = true;
     close_targets(reachability, 0);

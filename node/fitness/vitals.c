@@ -2,7 +2,7 @@
 #include "node/fitness/vitals.h"
 
 #include "base/clock.h"
-#include "base/threads/ticker.h"
+#include "base/threads/routine.h"
 #include "base/vfs/vfs.h"
 #include "cluster/placement/fitness.h"
 #include "server/auth/certificate.h"
@@ -19,7 +19,7 @@ enum { FILE_BYTES = 1024, CPU_FIELDS = 8, CPU_IDLE = 3, CPU_IOWAIT = 4 };
 
 struct vitals {
     struct vitals_options options;
-    struct ticker *ticker;
+    struct routine *routine;
     char pressure_path[FILE_BYTES];
     uint64_t busy_ticks;
     uint64_t all_ticks;
@@ -139,12 +139,13 @@ static void measure_sync(struct vitals *vitals)
     }
 }
 
-static void measure(void *context)
+static uint64_t measure(void *context)
 {
     measure_cpu(context);
     measure_memory(context);
     read_certificate(context);
     measure_sync(context);
+    return clock_now_ns(clock_system()) + INTERVAL_NS;
 }
 
 json_t *vitals_json(struct vitals *vitals)
@@ -166,12 +167,13 @@ int vitals_create(const struct vitals_options *options, struct vitals **out)
     struct vitals *vitals = mem_calloc(1, sizeof(*vitals));
     vitals->options = *options;
     find_pressure_file(vitals);
-    int error = ticker_create("vitals", INTERVAL_NS, measure, vitals, &vitals->ticker);
+    const struct routine_options routine = {.name = "vitals", .run = measure, .context = vitals};
+    int error = routine_create(&routine, &vitals->routine);
     if (error != 0) {
         free(vitals);
         return error;
     }
-    ticker_wake(vitals->ticker);
+    routine_wake(vitals->routine);
     *out = vitals;
     return 0;
 }
@@ -179,7 +181,7 @@ int vitals_create(const struct vitals_options *options, struct vitals **out)
 void vitals_destroy(struct vitals *vitals)
 {
     if (vitals != NULL) {
-        ticker_destroy(vitals->ticker);
+        routine_destroy(vitals->routine);
         free(vitals);
     }
 }

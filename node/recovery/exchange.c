@@ -8,8 +8,8 @@
 #include "node/recovery/fence_internal.h"
 
 #include "base/rng.h"
+#include "base/threads/routine.h"
 #include "base/threads/thread.h"
-#include "base/threads/ticker.h"
 #include "proto/methods.h"
 
 #include <semaphore.h>
@@ -419,14 +419,20 @@ void fence__exchange_at_start(struct fence *fence)
     }
 }
 
-static void run_round(void *context)
+static uint64_t run_round(void *context)
 {
     json_t *addresses = list_due(context);
     call_some(context, addresses, ROUND_CALLS_MAX, &(struct outcome){0});
     json_decref(addresses);
+    return clock_now_ns(clock_system()) + ROUND_NS;
 }
 
 int fence__start_exchanges(struct fence *fence)
 {
-    return ticker_create("fence", ROUND_NS, run_round, fence, &fence->ticker);
+    const struct routine_options routine = {.name = "fence",
+                                            .run = run_round,
+                                            .context = fence,
+                                            .first_run_ns =
+                                                clock_now_ns(clock_system()) + ROUND_NS};
+    return routine_create(&routine, &fence->routine);
 }

@@ -1,7 +1,7 @@
 /* See fence.h. */
 #include "node/recovery/fence_internal.h"
 
-#include "base/threads/ticker.h"
+#include "base/threads/routine.h"
 
 #define PREPARED_FILE "supersedes"
 #define RECORDS_FILE  "recoveries.json"
@@ -229,7 +229,7 @@ void fence_tend(struct fence *fence)
 
 void fence_stop(struct fence *fence)
 {
-    ticker_destroy(fence->ticker);
+    routine_destroy(fence->routine);
     if (fence->plaintext_rpc != NULL) {
         rpc_destroy(fence->plaintext_rpc);
     }

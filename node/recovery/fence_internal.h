@@ -9,12 +9,12 @@
 struct fence {
     struct agent *agent;
     /* The main thread's: */
-    struct ticker *ticker;
+    struct routine *routine;
     json_t *superseded;    /* instance IDs, from the first `enforced_count` records */
     size_t enforced_count; /* records are never removed */
     size_t saved_count;
     uint64_t enforced_ns;
-    /* The ticker's: */
+    /* The routine's: */
     struct rpc *plaintext_rpc; /* only if the agent has none, and a lost machine needs it */
     json_t *due_ns;            /* by address: the time of the next call */
 
@@ -32,7 +32,7 @@ struct fence {
 /* exchange.c */
 /* Asks all of `polled`. Blocks for a few seconds if they do not answer. */
 void fence__exchange_at_start(struct fence *fence);
-/* Starts `ticker`. */
+/* Starts `routine`. */
 int fence__start_exchanges(struct fence *fence) MUST_USE;
 /* gives the keys of an object. */
 json_t *fence__keys(json_t *object);

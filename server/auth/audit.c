@@ -1,10 +1,11 @@
-/* See audit.h. Only the queue's thread touches the file. */
+/* See audit.h. Only the writer touches the file. */
 #include "server/auth/audit.h"
 
 #include "base/log.h"
 #include "base/log/log_queue.h"
 #include "base/log/log_stderr.h"
 #include "base/node/self_report.h"
+#include "base/threads/routine.h"
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
@@ -23,6 +24,7 @@ enum { QUEUE_BYTES = 8 * 1024 * 1024, TIME_BYTES = 64 };
 
 struct audit {
     struct log_queue *queue;
+    struct routine *writer;
     char *path; /* NULL: standard error */
     atomic_bool is_dropping;
     int fd;
@@ -100,6 +102,17 @@ static size_t format_gap(uint64_t count, char out[LOG_QUEUE_NOTICE_BYTES])
                             time, count);
 }
 
+static void wake_writer(void *context)
+{
+    routine_wake(((struct audit *)context)->writer);
+}
+
+static uint64_t run_writer(void *context)
+{
+    log_queue_write(((struct audit *)context)->queue);
+    return ROUTINE_WHEN_WOKEN;
+}
+
 int audit_open(const char *path, struct audit **out, char *why, size_t why_size)
 {
     bool is_file = path != NULL && strcmp(path, "-") != 0 && strcmp(path, "/dev/stderr") != 0;
@@ -112,13 +125,16 @@ int audit_open(const char *path, struct audit **out, char *why, size_t why_size)
     audit->path = is_file ? mem_strdup(path) : NULL;
     audit->fd = fd;
     /* It keeps the oldest records, so that a flood of calls cannot erase earlier ones. */
-    const struct log_queue_options options = {.thread_name = "audit-writer",
+    const struct log_queue_options options = {.wake_writer = wake_writer,
                                               .capacity_bytes = QUEUE_BYTES,
                                               .dropped = &audit_dropped_records_count,
                                               .write = write_records,
                                               .format_gap = format_gap,
                                               .context = audit};
-    if (log_queue_create(&options, &audit->queue) != 0) {
+    const struct routine_options writer = {
+        .name = "audit-writer", .run = run_writer, .context = audit};
+    if (log_queue_create(&options, &audit->queue) != 0 ||
+        routine_create(&writer, &audit->writer) != 0) {
         snprintf(why, why_size, "cannot start the audit log's thread; check the process limits");
         audit_close(audit);
         return ERR_IO;
@@ -132,10 +148,12 @@ void audit_close(struct audit *audit)
     if (audit == NULL) {
         return;
     }
-    if (audit->queue != NULL && !log_queue_destroy(audit->queue)) {
+    if (audit->queue != NULL && !log_queue_flush(audit->queue)) {
         log_event(LOG_ERROR, "audit.not_flushed", "file=%s", destination(audit));
         return; /* the blocked thread still uses it */
     }
+    routine_destroy(audit->writer);
+    log_queue_destroy(audit->queue);
     if (audit->path != NULL) {
         close(audit->fd);
     }

@@ -1,7 +1,7 @@
 /* See finalizer.h. Each tick decides from a new poll, so a lost request is simply repeated. */
 #include "shardctrler/legacy/finalizer.h"
 
-#include "base/threads/ticker.h"
+#include "base/threads/routine.h"
 #include "proto/methods.h"
 #include "proto/node_level.h"
 #include "shardctrler/status/group_poll.h"
@@ -15,7 +15,7 @@ struct finalizer {
     struct config_machine *machine;
     struct poller *poller;
     struct group_poll poll; /* keeps the connections between ticks */
-    struct ticker *ticker;
+    struct routine *routine;
 };
 
 /* A group that has not reported its level yet has 0. */
@@ -59,9 +59,8 @@ static void finalize_groups(struct finalizer *finalizer)
     }
 }
 
-static void tick(void *context)
+static void tick(struct finalizer *finalizer)
 {
-    struct finalizer *finalizer = context;
     struct config *config = nullptr;
     bool is_finalized = node_members_level(finalizer->node) >= NODE_LEVEL_NEWEST;
     if (!node_is_leader(finalizer->node) ||
@@ -79,6 +78,12 @@ static void tick(void *context)
     config_free(config);
 }
 
+static uint64_t run(void *context)
+{
+    tick(context);
+    return routine_next_tick(clock_now_ns(clock_system()), TICK_NS);
+}
+
 int finalizer_create(struct rpc *rpc, uint64_t cluster_id, struct node *node,
                      struct config_machine *machine, struct finalizer **out)
 {
@@ -87,7 +92,11 @@ int finalizer_create(struct rpc *rpc, uint64_t cluster_id, struct node *node,
                                     .node = node,
                                     .machine = machine,
                                     .poller = poller_create(rpc, clock_system(), CALL_NS)};
-    int error = ticker_create("finalizer", TICK_NS, tick, finalizer, &finalizer->ticker);
+    const struct routine_options routine = {.name = "finalizer",
+                                            .run = run,
+                                            .context = finalizer,
+                                            .first_run_ns = clock_now_ns(clock_system()) + TICK_NS};
+    int error = routine_create(&routine, &finalizer->routine);
     if (error != 0) {
         finalizer_destroy(finalizer);
         return error;
@@ -100,7 +109,7 @@ void finalizer_destroy(struct finalizer *finalizer)
 {
     if (finalizer != nullptr) {
         poller_stop(finalizer->poller);
-        ticker_destroy(finalizer->ticker);
+        routine_destroy(finalizer->routine);
         group_poll_deinit(&finalizer->poll);
         poller_destroy(finalizer->poller);
         free(finalizer);

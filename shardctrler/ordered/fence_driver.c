@@ -3,7 +3,7 @@
 #include "shardctrler/ordered/fence_driver.h"
 
 #include "base/log.h"
-#include "base/threads/ticker.h"
+#include "base/threads/routine.h"
 #include "proto/messages/messages.h"
 #include "proto/request/request_id.h"
 #include "shardctrler/status/group_poll.h"
@@ -31,7 +31,7 @@ struct fence_driver {
     uint64_t cluster_id;
     struct node *node;
     struct config_machine *machine;
-    struct ticker *ticker;
+    struct routine *routine;
     uint64_t unfenced_number; /* a config without a fence */
     struct fence_check check;
     uint64_t recent_version; /* of the newest prefix while it is recent; else 0 */
@@ -152,9 +152,8 @@ static void end_recent(struct fence_driver *driver)
     }
 }
 
-static void tick(void *context)
+static void tick(struct fence_driver *driver)
 {
-    struct fence_driver *driver = context;
     end_recent(driver);
     struct config *config = NULL;
     if (!node_is_leader(driver->node) ||
@@ -172,6 +171,12 @@ static void tick(void *context)
     config_free(config);
 }
 
+static uint64_t run(void *context)
+{
+    tick(context);
+    return routine_next_tick(clock_now_ns(clock_system()), TICK_NS);
+}
+
 int fence_driver_create(struct rpc *rpc, uint64_t cluster_id, struct node *node,
                         struct config_machine *machine, struct fence_driver **out)
 {
@@ -180,7 +185,11 @@ int fence_driver_create(struct rpc *rpc, uint64_t cluster_id, struct node *node,
     driver->cluster_id = cluster_id;
     driver->node = node;
     driver->machine = machine;
-    int error = ticker_create("fence", TICK_NS, tick, driver, &driver->ticker);
+    const struct routine_options routine = {.name = "fence",
+                                            .run = run,
+                                            .context = driver,
+                                            .first_run_ns = clock_now_ns(clock_system()) + TICK_NS};
+    int error = routine_create(&routine, &driver->routine);
     if (error != 0) {
         fence_driver_destroy(driver);
         return error;
@@ -193,7 +202,7 @@ void fence_driver_destroy(struct fence_driver *driver)
 {
     if (driver != NULL) {
         poller_stop(driver->poller);
-        ticker_destroy(driver->ticker);
+        routine_destroy(driver->routine);
         poller_destroy(driver->poller);
         free(driver);
     }

@@ -94,7 +94,7 @@ static json_t *follow_link(struct auth *auth)
     return found;
 }
 
-static void tick(void *context)
+static uint64_t tick(void *context)
 {
     const struct placement_options *options = context;
     json_t *found = follow_link(options->auth);
@@ -102,10 +102,15 @@ static void tick(void *context)
         suggest_addresses(options, json_object_get(found, "controllers"));
         json_decref(found);
     }
+    return routine_next_tick(clock_now_ns(clock_system()), TICK_NS);
 }
 
-int moved_peers_start(struct placement_options *options, struct ticker **out)
+int moved_peers_start(struct placement_options *options, struct routine **out)
 {
     json_decref(follow_link(options->auth)); /* the leader may call before the first tick */
-    return node_link_exists() ? ticker_create("moved-peers", TICK_NS, tick, options, out) : 0;
+    const struct routine_options routine = {.name = "moved-peers",
+                                            .run = tick,
+                                            .context = options,
+                                            .first_run_ns = clock_now_ns(clock_system()) + TICK_NS};
+    return node_link_exists() ? routine_create(&routine, out) : 0;
 }

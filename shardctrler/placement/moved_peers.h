@@ -4,7 +4,7 @@
 #ifndef SHARDCTRLER_PLACEMENT_MOVED_PEERS_H
 #define SHARDCTRLER_PLACEMENT_MOVED_PEERS_H
 
-#include "base/threads/ticker.h"
+#include "base/threads/routine.h"
 #include "shardctrler/placement/placement.h"
 
 /* A group's voters, compared with the membership of one of its replicas. */
@@ -23,6 +23,6 @@ struct move_tally {
 bool moved_peers_may_count(struct move_tally tally);
 
 /* gives *out, which stays as it is unless a node runs this controller. `options` must outlive it. */
-int moved_peers_start(struct placement_options *options, struct ticker **out) MUST_USE;
+int moved_peers_start(struct placement_options *options, struct routine **out) MUST_USE;
 
 #endif

@@ -401,7 +401,7 @@ void placement_destroy(struct placement *placement)
 {
     if (placement != NULL) {
         placement_stop(placement);
-        ticker_destroy(placement->moved_peers);
+        routine_destroy(placement->moved_peers);
         pthread_cond_destroy(&placement->wake);
         pthread_mutex_destroy(&placement->mutex);
         free(placement);

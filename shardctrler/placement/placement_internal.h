@@ -85,7 +85,7 @@ struct request {
 struct placement {
     struct placement_options options;
     pthread_t thread;
-    struct ticker *moved_peers;
+    struct routine *moved_peers;
     struct budget report_slots;
     pthread_mutex_t mutex; /* guards the next four */
     pthread_cond_t wake;

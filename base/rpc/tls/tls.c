@@ -1,6 +1,6 @@
 /* Certificates and keys, and their renewal.
  *
- * A process that says where they lie (rpc_options.tls_files) has a thread that reads the files
+ * A process that says where they lie (rpc_options.tls_files) has a routine that reads the files
  * again every few seconds (file_watch.h). What differs from what is in use is
  * tried, and if the core can use it, taken for new connections; the old ones go on as they are,
  * unless rpc_options.ca_reloaded ends them.
@@ -10,7 +10,7 @@
  *   servers   the core asks for the newest at every handshake (tls_fetch)
  *   channels  the next call or stream finds that the generation has changed (channel.c)
  *
- * The same thread reads the token file. A new token also starts a generation, so that streams with
+ * The same routine reads the token file. A new token also starts a generation, so that streams with
  * the old one are replaced.
  *
  * `lock` guards `watch.accepted`; the generation is changed under it. Nothing else is locked
@@ -25,7 +25,7 @@
 #include "base/rpc/rpc_internal.h"
 #include "base/rpc/tls/file_watch.h"
 #include "base/rpc/tls/user_certificate.h"
-#include "base/threads/ticker.h"
+#include "base/threads/routine.h"
 #include <assert.h>
 #include <dlfcn.h>
 #include <stdio.h>
@@ -47,8 +47,9 @@ struct rpc__tls {
     char *token;                   /* in use */
     ARRAY(grpc_metadata *) tokens; /* all renewed ones, because calls borrow them */
     bool (*ca_reloaded)(const char *before, const char *after);
-    struct ticker *ticker; /* NULL: there are no files */
-    _Atomic bool asked;    /* to look now */
+    struct routine *routine; /* NULL: there are no files */
+    uint64_t look_ns;
+    _Atomic bool asked; /* to look now */
     char *ca_file;
     char *certificate_file;
     char *key_file;
@@ -288,9 +289,8 @@ static void renew_token(struct rpc__tls *tls)
 }
 
 /* Who has `asked` is done with the files, and hears at once what is wrong with them. */
-static void look(void *context)
+static void look(struct rpc__tls *tls)
 {
-    struct rpc__tls *tls = context;
     bool asked = atomic_exchange(&tls->asked, false);
     renew_token(tls);
     const struct rpc_tls_files files = {tls->ca_file, tls->certificate_file, tls->key_file};
@@ -331,12 +331,19 @@ static void look(void *context)
     }
 }
 
+static uint64_t run(void *context)
+{
+    struct rpc__tls *tls = context;
+    look(tls);
+    return clock_now_ns(clock_system()) + tls->look_ns;
+}
+
 void rpc_reload_tls(struct rpc *rpc)
 {
     struct rpc__tls *tls = rpc->tls;
-    if (tls != NULL && tls->ticker != NULL) {
+    if (tls != NULL && tls->routine != NULL) {
         atomic_store(&tls->asked, true);
-        ticker_wake(tls->ticker);
+        routine_wake(tls->routine);
     }
 }
 
@@ -352,12 +359,17 @@ bool rpc_copy_tls_key(struct rpc *rpc, struct buf *out)
     return true;
 }
 
-static void thread_begin(struct rpc__tls *tls, const struct rpc_tls_files *files, uint64_t look_ns)
+static void watch_files(struct rpc__tls *tls, const struct rpc_tls_files *files, uint64_t look_ns)
 {
     tls->ca_file = mem_strdup(files->ca);
     tls->certificate_file = mem_strdup(files->certificate);
     tls->key_file = mem_strdup(files->key);
-    int error = ticker_create("rpc-tls", look_ns, look, tls, &tls->ticker);
+    tls->look_ns = look_ns;
+    const struct routine_options routine = {.name = "rpc-tls",
+                                            .run = run,
+                                            .context = tls,
+                                            .first_run_ns = clock_now_ns(clock_system()) + look_ns};
+    int error = routine_create(&routine, &tls->routine);
     ASSERT_CMP(error, ==, 0); /* as rpc_create's */
 }
 
@@ -395,7 +407,7 @@ int rpc__tls_create(const struct rpc_options *options, struct rpc__tls **out)
         tls->token = mem_strdup(options->token);
     }
     if (options->tls_files != NULL) {
-        thread_begin(tls, options->tls_files, options->tls_look_ns);
+        watch_files(tls, options->tls_files, options->tls_look_ns);
     }
     *out = tls;
     return 0;
@@ -406,7 +418,7 @@ void rpc__tls_destroy(struct rpc__tls *tls)
     if (tls == NULL) {
         return;
     }
-    ticker_destroy(tls->ticker);
+    routine_destroy(tls->routine);
     tls_watch_deinit(&tls->watch);
     rpc__routes_destroy(tls->routes);
     for (size_t i = 0; i < tls->tokens.count; i++) {

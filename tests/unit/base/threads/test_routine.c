@@ -12,7 +12,9 @@
 #include <semaphore.h>
 #include <stdatomic.h>
 #include <sys/resource.h>
+#include <sys/wait.h>
 #include <time.h>
+#include <unistd.h>
 
 static atomic_int starts_to_refuse;
 static atomic_int started_count;
@@ -239,6 +241,27 @@ static void test_job_inherits_neither_scope_nor_priority_from_its_adder(void **s
     scope_close(second);
 }
 
+/* The thread sanitizer does not support new threads in the child of a process with several. */
+#if !__has_feature(thread_sanitizer)
+static void test_child_of_a_fork_runs_its_own_routines(void **)
+{
+    struct probe inherited;
+    probe_open(&inherited, 1, 0);
+    pid_t child = fork();
+    if (child == 0) {
+        struct probe own;
+        alarm(60);
+        probe_open(&own, 1, 0);
+        routine_wake(own.routine);
+        _exit(sem_wait(&own.started));
+    }
+    int status = -1;
+    assert_int_equal(waitpid(child, &status, 0), child);
+    assert_int_equal(status, 0);
+    routine_destroy(inherited.routine);
+}
+#endif
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -248,6 +271,9 @@ int main(void)
         cmocka_unit_test(test_worker_has_threads_only_on_demand),
         cmocka_unit_test(test_worker_without_threads_keeps_its_job),
         cmocka_unit_test(test_job_inherits_neither_scope_nor_priority_from_its_adder),
+#if !__has_feature(thread_sanitizer)
+        cmocka_unit_test(test_child_of_a_fork_runs_its_own_routines),
+#endif
     };
     log_set_level(LOG_ERROR);
     return cmocka_run_group_tests(tests, NULL, NULL);
