@@ -1,9 +1,12 @@
-/* Decides by measurement whether a group's gets should be spread over all of its replicas.
+/* Decides by measurement whether a client should spread its gets over all replicas.
  *
  * A busy leader does not imply that followers help: they may share its cores, or be far away. So a
  * client under load now and then uses the other mode for one window, called a trial, and compares
  * it with the window before. Two trials in a row must agree to change the mode. The trials also
  * keep the hot keys in the followers' caches.
+ *
+ * One decision covers all groups. A group that spread alone would seem faster, because its batches
+ * skip the waves (router_waves.c), but their extra messages would slow the other groups down.
  *
  * A zeroed struct is ready for use, and reads from the leader. One owner. */
 #ifndef CLIENT_ROUTER_READ_TRIALS_H

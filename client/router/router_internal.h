@@ -160,6 +160,8 @@ struct wave {
     uint64_t number;
     uint64_t end_ns;
     uint32_t flying;
+    uint32_t command_count;
+    uint32_t largest_count; /* of one batch */
 };
 
 struct carrier {
@@ -207,7 +209,6 @@ struct group {
     uint32_t batch_count; /* flying, to any endpoint */
     struct command_list queues[ROUTER_QUEUES];
     struct read_replica replicas[GROUP_REPLICAS_MAX]; /* parallel to `addresses` */
-    struct read_trials trials;
     uint64_t read_latency_ns; /* a moving average over batches */
     uint32_t read_turn;
     uint32_t stale_batch_count;
@@ -252,6 +253,7 @@ struct reset {
 struct router {
     struct router_options options;
     enum router_read_policy read_policy;
+    struct read_trials trials;
     enum writer writer;
     struct rng rng;
     struct timers timers;
@@ -387,7 +389,7 @@ void router__replica_sent(struct router *router, struct batch *batch);
 void router__replica_failed(struct router *router, struct batch *batch, uint64_t now_ns);
 void router__replica_overdue(struct router *router, struct batch *batch, uint64_t now_ns);
 /* For every read batch with results, before its commands end. */
-void router__reads_answered(const struct batch *batch, uint64_t now_ns);
+void router__reads_answered(struct router *router, const struct batch *batch, uint64_t now_ns);
 
 /* ---- router_reply.c ---- */
 void router__batch_timed_out(struct router *router, struct batch *batch, uint64_t now_ns);

@@ -107,7 +107,7 @@ bool router__choose(struct router *router, struct group *group, uint32_t queue_i
         leader_is_free = group->flying[ROUTER_READS] < router->options.batches_in_flight_max;
     }
     bool spread = router->read_policy == ROUTER_READ_AUTO
-                      ? read_trials_spread(&group->trials)
+                      ? read_trials_spread(&router->trials)
                       : router->read_policy == ROUTER_READ_FOLLOWERS;
     if (queue_index == ROUTER_WRITES || !spread || queue->first->leader_only) {
         return leader_is_free;
@@ -178,7 +178,7 @@ static uint64_t smooth(uint64_t mean_ns, uint64_t sample_ns)
     return mean_ns == 0 ? sample_ns : mean_ns - mean_ns / 8 + sample_ns / 8;
 }
 
-void router__reads_answered(const struct batch *batch, uint64_t now_ns)
+void router__reads_answered(struct router *router, const struct batch *batch, uint64_t now_ns)
 {
     struct group *group = batch->group;
     struct read_replica *replica = batch->replica;
@@ -188,7 +188,7 @@ void router__reads_answered(const struct batch *batch, uint64_t now_ns)
         replica->latency_ns =
             latency_ns < replica->latency_ns ? latency_ns : smooth(replica->latency_ns, latency_ns);
     } else if (median != NULL) {
-        read_trials_record(&group->trials, batch->count, median->submitted_ns, now_ns);
+        read_trials_record(&router->trials, batch->count, median->submitted_ns, now_ns);
     }
     if (!batch->overdue) {
         group->read_latency_ns = smooth(group->read_latency_ns, latency_ns);

@@ -503,7 +503,7 @@ static void settle(struct router *router, struct batch *batch,
     struct reader reader;
     uint32_t count = 0;
     if (batch->kind == ROUTER_READS) {
-        router__reads_answered(batch, now_ns);
+        router__reads_answered(router, batch, now_ns);
     }
     applied_history_add(&batch->endpoint->applied,
                         (struct applied_report){response->applied_index, router->next_batch_id});

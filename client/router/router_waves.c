@@ -4,7 +4,7 @@
  * message. A **wave** is the batches of one kind that leave for a carrier between two inputs. Under
  * load, the next wave waits until the last is answered. Otherwise each reply would start a batch of
  * its own, and the groups would drift apart. A slow group delays the others little: a wave ends
- * after twice the time of its first reply, and after WAVE_MAX_NS at the latest. */
+ * after twice the time of its first reply, and after limit_ns at the latest. */
 #include "client/router/router_internal.h"
 
 #include "base/assert.h"
@@ -13,7 +13,17 @@
 #include <stdlib.h>
 
 enum { WAVE_COMMANDS_MIN = 16 }; /* outstanding; with fewer, latency matters more */
-#define WAVE_MAX_NS (5 * NS_PER_MS)
+#define LIMIT_MIN_NS         (5 * NS_PER_MS)
+#define LIMIT_MAX_NS         (50 * NS_PER_MS)
+#define LIMIT_PER_COMMAND_NS (300 * NS_PER_US)
+
+/* A large wave takes longer. Its largest batch does not count, so that a slow group cannot extend
+ * the limit with its own backlog. */
+static uint64_t limit_ns(const struct wave *wave)
+{
+    uint64_t scaled_ns = (wave->command_count - wave->largest_count) * LIMIT_PER_COMMAND_NS;
+    return min_of(max_of(scaled_ns, LIMIT_MIN_NS), LIMIT_MAX_NS);
+}
 
 void router__carrier_leave(struct router *router, struct endpoint *endpoint)
 {
@@ -102,10 +112,12 @@ void router__wave_join(struct router *router, struct batch *batch)
     }
     struct wave *wave = &carrier->waves[batch->kind];
     if (wave->number != router->wave_number) {
-        *wave =
-            (struct wave){.number = router->wave_number, .end_ns = batch->sent_ns + WAVE_MAX_NS};
+        *wave = (struct wave){.number = router->wave_number};
     }
     wave->flying++;
+    wave->command_count += batch->count;
+    wave->largest_count = (uint32_t)max_of(wave->largest_count, batch->count);
+    wave->end_ns = batch->sent_ns + limit_ns(wave);
     batch->wave_number = wave->number;
 }
 

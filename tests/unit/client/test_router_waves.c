@@ -150,6 +150,74 @@ static void test_slow_first_reply_does_not_extend_the_limit(void **)
     expect_first_group_held_for(MS);
 }
 
+/* Both groups get `count` commands, and the first answers 1 ms before the wave's limit. */
+static void expect_limit(uint32_t count, uint64_t limit_ms)
+{
+    put(FIRST, count);
+    put(SECOND, count);
+    assert_int_equal(take_batches(), BOTH);
+    advance(&fixture, (limit_ms - 1) * MS);
+    answer(FIRST);
+    put(FIRST, 1);
+    expect_first_group_held_for(MS);
+}
+
+static void test_large_wave_has_a_longer_limit(void **)
+{
+    expect_limit(100, 30);
+}
+
+static void test_limit_of_a_large_wave_is_bounded(void **)
+{
+    expect_limit(180, 50);
+}
+
+static void test_backlog_of_one_group_does_not_extend_the_limit(void **)
+{
+    put(SECOND, 100);
+    assert_int_equal(take_batches(), SECOND);
+    put(FIRST, 1);
+    expect_first_group_held_for(WAVE_MAX_MS * MS);
+}
+
+/* Returns the number of batches that went to followers. */
+static uint32_t get_from_both_groups(void)
+{
+    for (uint32_t i = 0; i < LOAD; i++) {
+        submit(&fixture, OP_GET, shard_of(FIRST));
+        submit(&fixture, OP_GET, shard_of(SECOND));
+    }
+    assert_int_equal(take_batches(), BOTH);
+    return (uint32_t)flights[FIRST].request.follower_read + flights[SECOND].request.follower_read;
+}
+
+static void test_groups_try_follower_reads_at_the_same_time(void **)
+{
+    enum { HEAD_START_MS = 250, RUN_MS = 3000, REPLICAS = 3 };
+    router_set_read_policy(fixture.router, ROUTER_READ_AUTO);
+    for (uint32_t ms = 0; ms < HEAD_START_MS; ms++) {
+        for (uint32_t i = 0; i < LOAD; i++) {
+            submit(&fixture, OP_GET, shard_of(FIRST));
+        }
+        assert_int_equal(take_batches(), FIRST);
+        advance(&fixture, MS);
+        answer(FIRST);
+    }
+    /* A group that spreads takes its replicas in turn, so two of three batches go to followers. */
+    uint32_t trial_count = 0;
+    for (uint32_t ms = 0; ms < RUN_MS; ms += REPLICAS) {
+        uint32_t follower_count = 0;
+        for (uint32_t i = 0; i < REPLICAS; i++) {
+            follower_count += get_from_both_groups();
+            advance(&fixture, MS);
+            answer(FIRST);
+            answer(SECOND);
+        }
+        trial_count += follower_count == 2 * (REPLICAS - 1);
+    }
+    assert_in_range(trial_count, 100 / REPLICAS, RUN_MS / REPLICAS / 5);
+}
+
 static void test_late_reply_does_not_end_a_newer_wave(void **)
 {
     answer_half_a_wave(LOAD);
@@ -276,6 +344,10 @@ int main(void)
         TEST(test_silent_group_delays_one_wave_by_the_time_of_its_first_reply),
         TEST(test_wave_without_a_reply_ends_at_the_limit),
         TEST(test_slow_first_reply_does_not_extend_the_limit),
+        TEST(test_large_wave_has_a_longer_limit),
+        TEST(test_limit_of_a_large_wave_is_bounded),
+        TEST(test_backlog_of_one_group_does_not_extend_the_limit),
+        TEST(test_groups_try_follower_reads_at_the_same_time),
         TEST(test_late_reply_does_not_end_a_newer_wave),
         TEST(test_light_load_is_not_held),
         TEST(test_hold_begins_at_the_load_threshold),
