@@ -2,7 +2,8 @@
  * cores, so the work is divided as follows:
  *   - Log writes that can share a sync wait for one committing thread, which takes all of them.
  *   - Small jobs of several members run one after the other, so that their replies leave together.
- *     After INLINE_NS, the remaining ones get a thread each.
+ *     After INLINE_NS, the remaining ones get a thread each. Time without a core does not count,
+ *     because further threads would find none either.
  *   - Frames leave before any job starts, because a woken thread could take the sender's core. */
 #include "raft/runtime/scheduler/scheduler_internal.h"
 
@@ -188,7 +189,7 @@ static void run_next(struct lane *lane, const struct thread_usage *inline_since)
 static void run_small(struct lane_list small, struct lane_list *claimed)
 {
     const struct clock *clock = small.first->member->options.clock;
-    uint64_t end_ns = clock_now_ns(clock) + INLINE_NS;
+    uint64_t begun_ns = clock_now_ns(clock);
     const struct thread_usage since = thread_usage();
     bool has_time = true;
     for (struct lane *lane; (lane = pop_lane(&small)) != nullptr;) {
@@ -198,7 +199,8 @@ static void run_small(struct lane_list small, struct lane_list *claimed)
         }
         do {
             run_next(lane, &since);
-            has_time = clock_now_ns(clock) < end_ns;
+            uint64_t took_ns = clock_now_ns(clock) - begun_ns;
+            has_time = took_ns < INLINE_NS || took_ns < INLINE_NS + preempted_ns(&since);
         } while (has_time && lane->worker != REPLICA_PERSIST && lane->jobs.first != nullptr &&
                  may_run_inline(lane));
         release_lane(lane, claimed);
