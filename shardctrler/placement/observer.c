@@ -14,6 +14,7 @@
 #define POLL_STEP_NS  (40 * NS_PER_MS) /* most steps end within STEP_QUICK_MS */
 #define UPDATE_NS     NS_PER_S
 #define SIZES_NS      (5 * NS_PER_S)
+#define SAME_SIZES_NS (60 * NS_PER_S) /* compactions change the estimates without a log entry */
 #define CALL_NS       (3 * NS_PER_S)
 #define AFTER_FAIL_NS (500 * NS_PER_MS) /* a transfer that fails holds up writes */
 enum { STEP_QUICK_MS = 2000 };
@@ -184,6 +185,15 @@ static bool is_quiet(const struct watched_group *group, const struct watched_rep
     return false;
 }
 
+/* The leader reads many rows to count them, so it is rarely asked while its state is unchanged. */
+static bool needs_sizes(const struct watched_group *group, const struct watched_replica *leader,
+                        uint64_t now_ns)
+{
+    const struct msg_status_response *status = leader->poll.status;
+    bool is_unchanged = status != NULL && status->applied == group->sizes_index;
+    return group->id != 0 && now_ns - group->sizes_ns >= (is_unchanged ? SAME_SIZES_NS : SIZES_NS);
+}
+
 static void poll_group(struct observer *observer, struct watched_group *group, uint64_t now_ns)
 {
     for (size_t i = 0; i < group->replicas.count; i++) {
@@ -195,7 +205,7 @@ static void poll_group(struct observer *observer, struct watched_group *group, u
         if (replica->poll.call != NULL || !is_due) {
             continue;
         }
-        bool sizes = is_leader && group->id != 0 && now_ns - group->sizes_ns >= SIZES_NS;
+        bool sizes = is_leader && needs_sizes(group, replica, now_ns);
         const struct msg_status_request request = {.cluster_id = observer->cluster_id,
                                                    .without_sizes = !sizes,
                                                    .with_ranges = true,
@@ -215,6 +225,7 @@ static void take_poll(struct watched_group *group, struct watched_replica *repli
         traffic_meter_deinit(&replica->traffic);
     }
     if (status != NULL && replica->poll.has_sizes) {
+        group->sizes_index = status->applied;
         group->sizes.count = 0;
         for (uint32_t i = 0; i < status->shard_count; i++) {
             ARRAY_PUSH(&group->sizes, status->shards[i]);

@@ -34,6 +34,7 @@ struct watched_group {
     uint64_t next_action_ns;
     ARRAY(struct msg_shard_status) sizes;
     uint64_t sizes_ns;
+    uint64_t sizes_index;       /* that the leader had applied when it reported them */
     uint64_t departed_in;       /* the first config in which it was seen not joined; 0: it is */
     uint32_t unserved_shard;    /* which it owns, but has not served */
     uint64_t unserved_since_ns; /* 0: there is none */
