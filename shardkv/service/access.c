@@ -390,16 +390,15 @@ uint64_t service__user_of(const struct kv_service *service, const struct rpc_cal
     return name[0] != '\0' ? row_sum(bytes_of(name, strlen(name)), 0, BYTES_EMPTY) : 0;
 }
 
-/* Whether the leader writes the caller into `op`, whose value is then in *part. */
-static bool takes_user(const struct kv_service *service, const struct rpc_caller *caller,
-                       const struct op *op, struct txn_part *part)
+/* Whether the leader writes the caller into the OP_TXN_PART `op`, whose value is then in *part. */
+static bool takes_user(const struct op *op, bool is_staff, struct txn_part *part)
 {
-    if (op->kind != OP_TXN_PART || txn_part_of(op, part) != 0 || part->verb == TXN_RESOLVE) {
+    if (txn_part_of(op, part) != 0 || part->verb == TXN_RESOLVE) {
         return false;
     }
     /* Servers and administrators end the transactions of the user that they name, or of any. */
     return part->verb == TXN_PREPARE || part->verb == TXN_DECIDE || part->verb == TXN_BEGIN ||
-           part->verb == TXN_RESERVE || !auth_is_staff(service->options.auth, caller);
+           part->verb == TXN_RESERVE || !is_staff;
 }
 
 void service__set_user(const struct kv_service *service, const struct rpc_caller *caller,
@@ -412,12 +411,23 @@ void service__set_user(const struct kv_service *service, const struct rpc_caller
     struct op op;
     struct buf copy = {0};
     const uint8_t *copied = block->data; /* `copy` has the block up to here */
+    bool is_identified = false;          /* once for the block, because a token must be hashed */
+    bool is_staff = false;
+    uint64_t user = 0;
     int error = block_open(*block, &reader);
     ASSERT(error == 0);
     for (const uint8_t *at = reader.reader.at; block_next(&reader, &op) == 0; at = reader.reader.at) {
+        if (op.kind != OP_TXN_PART) {
+            continue;
+        }
+        if (!is_identified) {
+            is_identified = true;
+            is_staff = auth_is_staff(service->options.auth, caller);
+            user = service__user_of(service, caller);
+        }
         struct txn_part part;
-        if (takes_user(service, caller, &op, &part)) {
-            part.user = service__user_of(service, caller);
+        if (takes_user(&op, is_staff, &part)) {
+            part.user = user;
             part.yields = (part.verb == TXN_PREPARE || part.verb == TXN_RESERVE) &&
                           !auth_may_write_all(service->options.auth, caller, &op);
             buf_append(&copy, copied, (size_t)(at - copied));
