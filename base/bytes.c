@@ -100,10 +100,20 @@ void *mem_alloc(size_t size)
 
 void *mem_calloc(size_t count, size_t size)
 {
-    void *pointer = (count == 0 || size == 0) ? calloc(1, 1) : calloc(count, size);
+    enum { THREAD_CACHE_BYTES_MAX = 1024 };
+    size_t total;
+    if (__builtin_mul_overflow(count, size, &total)) {
+        mem_exhausted(SIZE_MAX);
+    }
+    /* glibc's calloc does not use the thread's cache. The compiler would turn memset back into it. */
+    if (total <= THREAD_CACHE_BYTES_MAX) {
+        void *pointer = mem_alloc(total);
+        explicit_bzero(pointer, total);
+        return pointer;
+    }
+    void *pointer = calloc(count, size);
     if (pointer == NULL) {
-        size_t total;
-        mem_exhausted(__builtin_mul_overflow(count, size, &total) ? SIZE_MAX : total);
+        mem_exhausted(total);
     }
     return pointer;
 }
