@@ -169,6 +169,12 @@ static void notice_sleep(struct skv_client *client)
     }
 }
 
+/* More batches may be ready. */
+static bool is_full(const struct round *round)
+{
+    return round->batch_count == ROUND_BATCHES_MAX;
+}
+
 /* Mutex held. True when there is something to do. */
 static bool collect(struct skv_client *client, bool deliver, bool send, struct round *round)
 {
@@ -178,7 +184,7 @@ static bool collect(struct skv_client *client, bool deliver, bool send, struct r
     round->completion_count = 0;
     round->query = false;
     notice_sleep(client);
-    while (send && !client->is_disconnected && round->batch_count < ROUND_BATCHES_MAX) {
+    while (send && !client->is_disconnected && !is_full(round)) {
         struct router_batch *batch = &round->batches[round->batch_count];
         if (!router_next_batch(client->router, now_ns, batch)) {
             break;
@@ -195,7 +201,7 @@ static bool collect(struct skv_client *client, bool deliver, bool send, struct r
     while (router_next_reset(client->router, &connection)) {
         client__connection_cancel(client, connection);
     }
-    while (deliver && round->completion_count < ROUND_COMPLETIONS_MAX &&
+    while (deliver && !is_full(round) && round->completion_count < ROUND_COMPLETIONS_MAX &&
            router_next_completion(client->router, &round->completions[round->completion_count])) {
         round->completion_count++;
     }
@@ -212,9 +218,12 @@ static bool collect(struct skv_client *client, bool deliver, bool send, struct r
     return round->batch_count > 0 || round->completion_count > 0 || round->query;
 }
 
-static void send_batches(struct skv_client *client, struct round *round)
+/* The batches of a full round wait for those of the next, so that each host gets one bundle. */
+static void send_batches(struct skv_client *client, struct round *round, bool follows_full_round)
 {
-    rpc_bundle_begin();
+    if (!follows_full_round) {
+        rpc_bundle_begin();
+    }
     for (uint32_t i = 0; i < round->batch_count; i++) {
         struct router_batch *batch = &round->batches[i];
         if (rpc_stream_send(round->streams[i], &batch->message) != 0) {
@@ -225,8 +234,10 @@ static void send_batches(struct skv_client *client, struct round *round)
         buf_deinit(&batch->message);
         rpc_stream_unref(round->streams[i]);
     }
-    rpc_bundle_flush(); /* the servers work while the callbacks run */
-    rpc_bundle_end();
+    if (!is_full(round)) {
+        rpc_bundle_flush(); /* the servers work while the callbacks run */
+        rpc_bundle_end();
+    }
 }
 
 static int completion_code(struct skv_client *client, const struct router_completion *completion)
@@ -369,9 +380,11 @@ static void pump(struct skv_client *client, bool user)
 {
     struct round round;
     for (uint64_t i = 0;; i++) {
+        bool was_full = i > 0 && is_full(&round);
         pthread_mutex_lock(&client->mutex);
-        bool send = user || i >= CALLBACKS_FIRST_ROUNDS || !router_has_completion(client->router);
-        bool any = collect(client, !user, send, &round);
+        bool send = user || was_full || i >= CALLBACKS_FIRST_ROUNDS ||
+                    !router_has_completion(client->router);
+        bool any = collect(client, !user, send, &round) || was_full;
         if (!any && user) {
             client->users_inside--;
             if (client->closing) {
@@ -382,7 +395,7 @@ static void pump(struct skv_client *client, bool user)
         if (!any) {
             return;
         }
-        send_batches(client, &round);
+        send_batches(client, &round, was_full);
         deliver_completions(client, &round);
         if (round.query) {
             query(client);
