@@ -43,6 +43,7 @@ struct router *router_create(const struct router_options *options)
     router->next_sequence = 1;
     router->next_batch_id = 1;
     router->wave_number = 1;
+    router->cluster_carrier.timer.kind = TIMER_CARRIER;
     router->next_connection = 1;
     router->query_delay_ns = ROUTER_QUERY_MIN_NS;
     router->picked = mem_calloc(BLOCK_OPERATIONS_MAX, sizeof(struct command *));

@@ -103,6 +103,19 @@ static void check_group(const struct router *router, const struct group *group)
     ASSERT(group->leader != NULL || group->address_count == 0);
 }
 
+static void check_destinations(const struct router *router)
+{
+    uint64_t count = 0;
+    for (const struct endpoint *at = router->endpoints; at != NULL; at = at->next) {
+        const struct endpoint *first = router->endpoints;
+        while (first->carrier != at->carrier) {
+            first = first->next;
+        }
+        count += at->carrier == NULL || first == at;
+    }
+    ASSERT_CMP(router->destination_count, ==, count);
+}
+
 void router_check(const struct router *router)
 {
     struct totals totals = {0};
@@ -132,6 +145,7 @@ void router_check(const struct router *router)
             }
         }
     }
+    check_destinations(router);
     ASSERT_CMP(check_shards(router), ==, totals.writes);
     ASSERT_CMP(router->outstanding, ==, totals.commands);
     ASSERT_CMP(router->outstanding_bytes, ==, totals.bytes);

@@ -87,6 +87,7 @@ static struct endpoint *endpoint_ref(struct router *router, const char *address)
         endpoint->next->prev = endpoint;
     }
     router->endpoints = endpoint;
+    router->destination_count++;
     return endpoint;
 }
 
@@ -98,6 +99,7 @@ void router__endpoint_unref(struct router *router, struct endpoint *endpoint)
     }
     ASSERT(endpoint->batches == NULL);
     router__carrier_leave(router, endpoint);
+    router->destination_count--;
     if (endpoint->prev != NULL) {
         endpoint->prev->next = endpoint->next;
     } else {

@@ -149,6 +149,8 @@ struct batch {
     bool overdue;
     uint64_t sent_ns;
     uint64_t wave_number; /* 0: none */
+    bool is_in_host_wave;
+    bool is_in_cluster_wave;
     size_t large_bytes; /* of the request or the announced answer; 0 below BATCH_LARGE_BYTES */
     uint32_t kind;
     uint32_t count;
@@ -276,6 +278,8 @@ struct router {
     struct reset *resets;
     uint64_t next_sequence, next_batch_id, next_connection;
     uint64_t wave_number; /* rises whenever all batches have been taken */
+    struct carrier cluster_carrier; /* stands for all machines */
+    uint64_t destination_count;     /* carriers, and endpoints without one */
     uint32_t outstanding;
     uint32_t unlimited_count; /* of those */
     uint64_t outstanding_bytes;

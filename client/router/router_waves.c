@@ -1,10 +1,15 @@
-/* Keeps the batches for groups on one machine in step, so that they share messages and syncs.
+/* Keeps the batches for different groups in step, so that they grow and share messages and syncs.
  *
  * Connections with the same **carrier** reach one process, and what they send together is one
  * message. A **wave** is the batches of one kind that leave for a carrier between two inputs. Under
  * load, the next wave waits until the last is answered. Otherwise each reply would start a batch of
  * its own, and the groups would drift apart. A slow group delays the others little: a wave ends
- * after twice the time of its first reply, and after limit_ns at the latest. */
+ * after twice the time of its first reply, and after limit_ns at the latest.
+ *
+ * At a moderate load, the whole cluster also counts as a carrier. The commands that follow the replies
+ * of all machines then leave together, in fewer and larger batches. That gains nothing if a machine
+ * gets only a few commands. At a high load the batches are large anyway, and separate waves let the
+ * client work while the servers do. */
 #include "client/router/router_internal.h"
 
 #include "base/assert.h"
@@ -12,7 +17,11 @@
 
 #include <stdlib.h>
 
-enum { WAVE_COMMANDS_MIN = 16 }; /* outstanding; with fewer, latency matters more */
+/* Outstanding commands. */
+enum {
+    WAVE_COMMANDS_MIN = 16, /* with fewer, latency matters more */
+    HOST_COMMANDS_MIN = 5,  /* for each destination, before the cluster has one wave */
+};
 #define LIMIT_MIN_NS         (5 * NS_PER_MS)
 #define LIMIT_MAX_NS         (50 * NS_PER_MS)
 #define LIMIT_PER_COMMAND_NS (300 * NS_PER_US)
@@ -38,6 +47,8 @@ void router__carrier_leave(struct router *router, struct endpoint *endpoint)
     router__carrier_release(router, carrier);
     if (--carrier->references == 0) {
         free(carrier);
+    } else {
+        router->destination_count++;
     }
 }
 
@@ -62,6 +73,7 @@ void router_set_carrier(struct router *router, uint64_t connection, uint64_t car
         carrier->timer.kind = TIMER_CARRIER;
     }
     if (carrier != nullptr) {
+        router->destination_count -= carrier->references > 0;
         carrier->references++;
         endpoint->carrier = carrier;
     }
@@ -89,24 +101,21 @@ static void wake_by(struct router *router, struct carrier *carrier, uint64_t tim
     }
 }
 
-bool router__wave_holds(struct router *router, struct group *group, uint32_t kind, uint64_t now_ns)
+/* In these three functions, `carrier` may be NULL. */
+
+static bool holds(struct router *router, struct carrier *carrier, uint32_t kind, uint64_t now_ns)
 {
-    struct carrier *carrier = group->leader->carrier;
-    if (carrier == nullptr || router->outstanding < WAVE_COMMANDS_MIN) {
+    const struct wave *wave = carrier != nullptr ? &carrier->waves[kind] : nullptr;
+    if (wave == nullptr || wave->flying == 0 || wave->number == router->wave_number ||
+        now_ns >= wave->end_ns) {
         return false;
     }
-    const struct wave *wave = &carrier->waves[kind];
-    if (wave->flying == 0 || wave->number == router->wave_number || now_ns >= wave->end_ns) {
-        return false;
-    }
-    group->awaits_wave = true;
     wake_by(router, carrier, wave->end_ns);
     return true;
 }
 
-void router__wave_join(struct router *router, struct batch *batch)
+static void join(const struct router *router, struct carrier *carrier, const struct batch *batch)
 {
-    struct carrier *carrier = batch->endpoint->carrier;
     if (carrier == nullptr) {
         return;
     }
@@ -118,12 +127,11 @@ void router__wave_join(struct router *router, struct batch *batch)
     wave->command_count += batch->count;
     wave->largest_count = (uint32_t)max_of(wave->largest_count, batch->count);
     wave->end_ns = batch->sent_ns + limit_ns(wave);
-    batch->wave_number = wave->number;
 }
 
-void router__wave_leave(struct router *router, const struct batch *batch, uint64_t now_ns)
+static void leave(struct router *router, struct carrier *carrier, const struct batch *batch,
+                  uint64_t now_ns)
 {
-    struct carrier *carrier = batch->endpoint->carrier;
     struct wave *wave = carrier != nullptr ? &carrier->waves[batch->kind] : nullptr;
     if (wave == nullptr || wave->number != batch->wave_number || wave->flying == 0) {
         return;
@@ -134,4 +142,30 @@ void router__wave_leave(struct router *router, const struct batch *batch, uint64
     } else if (carrier->timer.place != 0) {
         wake_by(router, carrier, wave->end_ns);
     }
+}
+
+bool router__wave_holds(struct router *router, struct group *group, uint32_t kind, uint64_t now_ns)
+{
+    bool is_held = router->outstanding >= WAVE_COMMANDS_MIN &&
+                   (holds(router, &router->cluster_carrier, kind, now_ns) ||
+                    holds(router, group->leader->carrier, kind, now_ns));
+    group->awaits_wave |= is_held;
+    return is_held;
+}
+
+void router__wave_join(struct router *router, struct batch *batch)
+{
+    batch->wave_number = router->wave_number;
+    batch->is_in_host_wave = batch->endpoint->carrier != nullptr;
+    batch->is_in_cluster_wave =
+        router->outstanding >= router->destination_count * HOST_COMMANDS_MIN &&
+        router->outstanding < ROUTER_PIPELINED_COMMANDS_MIN;
+    join(router, batch->endpoint->carrier, batch);
+    join(router, batch->is_in_cluster_wave ? &router->cluster_carrier : nullptr, batch);
+}
+
+void router__wave_leave(struct router *router, const struct batch *batch, uint64_t now_ns)
+{
+    leave(router, batch->is_in_host_wave ? batch->endpoint->carrier : nullptr, batch, now_ns);
+    leave(router, batch->is_in_cluster_wave ? &router->cluster_carrier : nullptr, batch, now_ns);
 }

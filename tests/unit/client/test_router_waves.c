@@ -1,7 +1,8 @@
-/* Batches for groups that share a carrier leave in waves (client/router/router_waves.c). */
+/* Under load, the batches for different groups leave in waves (client/router/router_waves.c). */
 #include "router_fixture.h"
 
 enum { CARRIER = 7, OTHER_CARRIER = 8, LOAD = 16, FULL_BYTES = 4096, WAVE_MAX_MS = 5 };
+enum { HIGH_LOAD = 256, LOAD_PER_DESTINATION = 5 };
 enum { NONE = 0, FIRST = 1, SECOND = 2, BOTH = FIRST | SECOND }; /* group IDs, and sets of them */
 
 static struct fixture fixture;
@@ -66,6 +67,19 @@ static int setup(void **)
         answer(group);
     }
     assert_int_equal(take_batches(), NONE);
+    return 0;
+}
+
+/* As setup, with enough unanswered gets for each carrier to have its own waves. */
+static int setup_high_load(void **state)
+{
+    (void)setup(state);
+    for (uint32_t group = FIRST; group <= SECOND; group++) {
+        for (uint32_t i = 0; i < HIGH_LOAD / 2; i++) {
+            assert_int_equal(submit_for(&fixture, OP_GET, shard_of(group), "", NS_PER_S), 0);
+        }
+    }
+    assert_int_equal(take_batches(), BOTH);
     return 0;
 }
 
@@ -257,6 +271,47 @@ static void test_wave_of_another_carrier_holds_nothing(void **)
     assert_int_equal(take_batches(), FIRST);
 }
 
+static void test_moderate_load_has_one_wave_for_all_carriers(void **)
+{
+    set_carrier(SECOND, OTHER_CARRIER);
+    hold_first_group();
+    answer(SECOND);
+    assert_int_equal(take_batches(), FIRST);
+}
+
+static void test_moderate_load_needs_no_carrier_for_a_wave(void **)
+{
+    set_carrier(FIRST, 0);
+    set_carrier(SECOND, 0);
+    answer_half_a_wave(LOAD);
+    expect_first_group_held_for(MS);
+}
+
+/* Each of the six replicas becomes a destination. With `missing` 0, they have just enough commands. */
+static uint32_t take_batches_of_thin_load(uint32_t missing)
+{
+    enum { DESTINATIONS = 6, FOLLOWERS = 4 };
+    set_carrier(SECOND, OTHER_CARRIER);
+    router_set_read_policy(fixture.router, ROUTER_READ_FOLLOWERS);
+    for (uint32_t i = 0; i < FOLLOWERS; i++) {
+        uint32_t group = FIRST + (i % 2);
+        assert_int_equal(submit_for(&fixture, OP_GET, shard_of(group), "", NS_PER_S), 0);
+        assert_int_equal(take_batches(), group);
+    }
+    answer_half_a_wave((DESTINATIONS * LOAD_PER_DESTINATION) - FOLLOWERS - 1 - missing);
+    return take_batches();
+}
+
+static void test_few_commands_for_each_destination_have_no_common_wave(void **)
+{
+    assert_int_equal(take_batches_of_thin_load(1), FIRST);
+}
+
+static void test_common_wave_begins_at_the_load_for_each_destination(void **)
+{
+    assert_int_equal(take_batches_of_thin_load(0), NONE);
+}
+
 static void test_wave_of_writes_holds_no_read(void **)
 {
     hold_first_group();
@@ -338,10 +393,13 @@ static void test_busy_group_that_changes_its_carrier_releases_the_waiting_one(vo
 
 int main(void)
 {
-#define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
+#define TEST(name)      cmocka_unit_test_setup_teardown(name, setup, teardown)
+#define BUSY_TEST(name) cmocka_unit_test_setup_teardown(name, setup_high_load, teardown)
     const struct CMUnitTest tests[] = {
         TEST(test_next_wave_leaves_when_the_last_is_answered),
+        BUSY_TEST(test_next_wave_leaves_when_the_last_is_answered),
         TEST(test_silent_group_delays_one_wave_by_the_time_of_its_first_reply),
+        BUSY_TEST(test_silent_group_delays_one_wave_by_the_time_of_its_first_reply),
         TEST(test_wave_without_a_reply_ends_at_the_limit),
         TEST(test_slow_first_reply_does_not_extend_the_limit),
         TEST(test_large_wave_has_a_longer_limit),
@@ -351,17 +409,23 @@ int main(void)
         TEST(test_late_reply_does_not_end_a_newer_wave),
         TEST(test_light_load_is_not_held),
         TEST(test_hold_begins_at_the_load_threshold),
-        TEST(test_connections_without_a_carrier_are_not_held),
-        TEST(test_wave_of_another_carrier_holds_nothing),
+        BUSY_TEST(test_connections_without_a_carrier_are_not_held),
+        BUSY_TEST(test_wave_of_another_carrier_holds_nothing),
+        TEST(test_moderate_load_has_one_wave_for_all_carriers),
+        TEST(test_moderate_load_needs_no_carrier_for_a_wave),
+        TEST(test_few_commands_for_each_destination_have_no_common_wave),
+        TEST(test_common_wave_begins_at_the_load_for_each_destination),
         TEST(test_wave_of_writes_holds_no_read),
         TEST(test_full_batch_is_not_held),
         TEST(test_lost_connection_releases_the_waiting_group),
+        BUSY_TEST(test_lost_connection_releases_the_waiting_group),
         TEST(test_unsent_batch_releases_the_waiting_group),
-        TEST(test_waiting_group_that_changes_its_carrier_is_released),
-        TEST(test_carrier_without_connections_leaves_no_timer),
+        BUSY_TEST(test_unsent_batch_releases_the_waiting_group),
+        BUSY_TEST(test_waiting_group_that_changes_its_carrier_is_released),
+        BUSY_TEST(test_carrier_without_connections_leaves_no_timer),
         TEST(test_unknown_connection_changes_no_carrier),
         TEST(test_expiring_everything_clears_the_timer_of_a_wave),
-        TEST(test_busy_group_that_changes_its_carrier_releases_the_waiting_one),
+        BUSY_TEST(test_busy_group_that_changes_its_carrier_releases_the_waiting_one),
     };
     return cmocka_run_group_tests(tests, nullptr, nullptr);
 }
