@@ -7,9 +7,10 @@
  * after twice the time of its first reply, and after limit_ns at the latest.
  *
  * At a moderate load, the whole cluster also counts as a carrier. The commands that follow the replies
- * of all machines then leave together, in fewer and larger batches. That gains nothing if a machine
- * gets only a few commands. At a high load the batches are large anyway, and separate waves let the
- * client work while the servers do. */
+ * of all machines then leave together, in fewer and larger batches. Machines differ more than the
+ * groups of one, so that wave may last four times as long as its first reply. It would gain nothing
+ * if each machine got only a few commands. At a high load the batches are large anyway, and separate
+ * waves let the client work while the servers do. */
 #include "client/router/router_internal.h"
 
 #include "base/assert.h"
@@ -136,7 +137,8 @@ static void leave(struct router *router, struct carrier *carrier, const struct b
     if (wave == nullptr || wave->number != batch->wave_number || wave->flying == 0) {
         return;
     }
-    wave->end_ns = min_of(wave->end_ns, now_ns + (now_ns - batch->sent_ns));
+    uint64_t factor = carrier == &router->cluster_carrier ? 4 : 2;
+    wave->end_ns = min_of(wave->end_ns, batch->sent_ns + (factor * (now_ns - batch->sent_ns)));
     if (--wave->flying == 0) {
         router__carrier_release(router, carrier);
     } else if (carrier->timer.place != 0) {
