@@ -89,6 +89,7 @@ struct store__threads {
     struct store_rocksdb *next; /* of the open stores */
     bool is_short_of_space;     /* for concurrent compactions */
     bool is_behind;             /* with its compactions */
+    uint64_t busy_until_ns;
 };
 
 struct store_rocksdb {
@@ -166,6 +167,8 @@ uint64_t store__level0_tables(const struct store_rocksdb *db);
 /* store_rocksdb_threads.c. A store joins before it is opened, and leaves after it is closed. */
 void store__join_pools(struct store_rocksdb *db);
 void store__leave_pools(struct store_rocksdb *db);
+/* A flush or a compaction may follow. */
+void store__expect_work(struct store_rocksdb *db);
 void store__update_pools(struct store_rocksdb *db, bool is_short_of_space, bool is_behind);
 /* Whether another store urgently needs a compaction thread. */
 bool store__others_are_behind(const struct store_rocksdb *db);

@@ -98,6 +98,7 @@ int store__write_rows(void *store, const struct store_row *const *rows, size_t c
     if (error != 0) {
         return error;
     }
+    store__expect_work(db);
     (void)store__tune(db);
     store__note_garbage(db, rows, count);
     if (barely_fit) {

@@ -2,8 +2,10 @@
 #include "shardkv/store/memory/memory_governor.h"
 
 #include "base/clock.h"
+#include "base/containers/array.h"
 #include "base/limits/budget.h"
 #include "base/metrics.h"
+#include "base/min_max.h"
 #include "base/threads/condition.h"
 #include "base/threads/thread.h"
 #include "shardkv/store/memory/cache_warmer.h"
@@ -38,6 +40,9 @@ struct memory_governor {
     LIST_ENTRY(memory_governor) link;
     struct memory_plan plan;
     struct memory_usage usage;
+    uint64_t row_bytes;          /* in use */
+    uint64_t reserved_row_bytes; /* for loans; 0: it has had none */
+    struct cache_limits limits;  /* without a loan */
 };
 
 static struct {
@@ -63,8 +68,9 @@ static uint64_t measure_caches(struct memory_governor *governor)
     struct memory_usage *usage = &governor->usage;
     store_rocksdb_index_bytes(&governor->rocksdb, &usage->index_bytes);
     usage->scan_bytes = row_pieces_bytes(governor->caches.scans);
-    usage->cache_bytes = row_cache_stats(governor->caches.rows).bytes + usage->scan_bytes +
-                         store_rocksdb_cache_bytes(&governor->rocksdb);
+    governor->row_bytes = row_cache_stats(governor->caches.rows).bytes;
+    usage->cache_bytes =
+        governor->row_bytes + usage->scan_bytes + store_rocksdb_cache_bytes(&governor->rocksdb);
     return usage->cache_bytes;
 }
 
@@ -75,9 +81,45 @@ static void set_limits(const struct memory_governor *governor, struct cache_limi
     store_rocksdb_cache_set_limit(&governor->rocksdb, limits.block_bytes);
 }
 
+/* Reserving copies the rows, so it doubles the address space each time. */
+static void set_limits_with_loan(struct memory_governor *governor, uint64_t row_bytes)
+{
+    struct cache_limits limits = governor->limits;
+    if (row_bytes > limits.row_bytes && row_bytes > governor->reserved_row_bytes) {
+        governor->reserved_row_bytes = min_of(2 * row_bytes, process.budget_bytes);
+        row_cache_reserve(governor->caches.rows, governor->reserved_row_bytes);
+    }
+    limits.row_bytes = max_of(limits.row_bytes, row_bytes);
+    set_limits(governor, limits);
+}
+
+/* A lender keeps its addresses, so nothing is lent if the address space is limited. */
+static void set_all_limits(const struct system_memory *system)
+{
+    ARRAY(struct row_share) shares = {};
+    struct memory_governor *governor;
+    LIST_FOREACH(governor, &process.governors, link)
+    {
+        struct row_share share = {};
+        if (governor->plan.sizes.row_cache_bytes == 0 &&
+            system->address_space_bytes == MEMORY_UNLIMITED) {
+            share.own_bytes = governor->limits.row_bytes;
+            share.used_bytes = governor->row_bytes;
+        }
+        ARRAY_PUSH(&shares, share);
+    }
+    memory_plan_lend(shares.items, shares.count);
+    size_t index = 0;
+    LIST_FOREACH(governor, &process.governors, link)
+    {
+        set_limits_with_loan(governor, shares.items[index++].limit_bytes);
+    }
+    ARRAY_DEINIT(&shares);
+}
+
 static void adjust(void)
 {
-    int64_t spare_bytes = system_memory_read("").spare_bytes;
+    const struct system_memory system = system_memory_read("");
     uint64_t cache_bytes = 0;
     struct memory_governor *governor;
     LIST_FOREACH(governor, &process.governors, link)
@@ -92,9 +134,10 @@ static void adjust(void)
     {
         uint64_t budget = governor->plan.sizes.budget_bytes;
         governor->usage.other_bytes = (uint64_t)share_of((int64_t)process.other_bytes, budget);
-        governor->usage.spare_bytes = share_of(spare_bytes, budget);
-        set_limits(governor, memory_plan_divide(&governor->plan, &governor->usage));
+        governor->usage.spare_bytes = share_of(system.spare_bytes, budget);
+        governor->limits = memory_plan_divide(&governor->plan, &governor->usage);
     }
+    set_all_limits(&system);
     /* Evicted blocks and flushed memtables stay resident in the heap. */
     if (resident > process.budget_bytes - process.budget_bytes / 16 &&
         process.tick_count >= process.next_trim_tick) {

@@ -2,7 +2,8 @@
  * One thread serves them all. It measures the resident set up to ten times per second, or once while
  * the process is idle, and resizes the caches to what is left (memory_plan.h). It also shrinks them
  * when the machine or a cgroup runs short of memory. The memory outside all caches, and the system's
- * spare memory, are divided among the replicas in proportion to their budgets.
+ * spare memory, are divided among the replicas in proportion to their budgets. A replica lends the
+ * part of its row cache that it does not use to the others.
  *
  * The governors also set the limit of budget_client_memory(), from the sum of the budgets. */
 #ifndef SHARDKV_STORE_MEMORY_MEMORY_GOVERNOR_H

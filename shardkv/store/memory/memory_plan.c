@@ -27,6 +27,7 @@ enum {
     TABLE_SHARE = 8,         /* of a memtable, for the smallest SST file that is ingested */
     DATA_BLOCK_SHARE = 8,    /* of the caches */
     SCAN_SHARE = 8,          /* of the row cache */
+    KEPT_SHARE = 8,          /* of its row cache, which even an empty replica does not lend */
     SPARE_SHARE = 2,         /* other processes see the same spare memory, or the same shortage */
 };
 
@@ -160,4 +161,24 @@ struct cache_limits memory_plan_divide(const struct memory_plan *plan,
         .row_bytes = or_else(sizes->row_cache_bytes, rows - smaller(usage->scan_bytes, scans)),
         .scan_bytes = scans,
     };
+}
+
+static uint64_t claimed_bytes(const struct row_share *share)
+{
+    return (2 * share->used_bytes) + (share->own_bytes / KEPT_SHARE);
+}
+
+void memory_plan_lend(struct row_share *shares, size_t count)
+{
+    uint64_t offered = 0;
+    uint64_t wanted = 0;
+    for (size_t i = 0; i < count; i++) {
+        offered += minus(shares[i].own_bytes, claimed_bytes(&shares[i]));
+        wanted += minus(claimed_bytes(&shares[i]), shares[i].own_bytes);
+    }
+    double granted = wanted > offered ? (double)offered / (double)wanted : 1;
+    for (size_t i = 0; i < count; i++) {
+        uint64_t lacking = minus(claimed_bytes(&shares[i]), shares[i].own_bytes);
+        shares[i].limit_bytes = shares[i].own_bytes + (uint64_t)((double)lacking * granted);
+    }
 }

@@ -52,4 +52,15 @@ struct cache_limits {
 struct cache_limits memory_plan_divide(const struct memory_plan *plan,
                                        const struct memory_usage *usage);
 
+/* A row cache of automatic size, among those of one process. */
+struct row_share {
+    uint64_t own_bytes;   /* from memory_plan_divide */
+    uint64_t used_bytes;  /* which may include an earlier loan */
+    uint64_t limit_bytes; /* the result */
+};
+/* Lends the memory that some caches do not use to those that need more than their own. Each cache
+ * first keeps enough to double. A lender's limit stays its own size, so it grows without waiting,
+ * and the next call shrinks the borrowers. */
+void memory_plan_lend(struct row_share *shares, size_t count);
+
 #endif

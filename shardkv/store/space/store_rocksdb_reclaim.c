@@ -278,6 +278,7 @@ static int compact(struct store_rocksdb *db, bool rewrites_bottom)
                      (uint64_t)db->compaction_threads * 2 * STORE__FILE_BUFFER_BYTES;
     atomic_store(&db->space.floor_bytes, floor < FLOOR_BYTES_MAX ? floor : FLOOR_BYTES_MAX);
     store__end_aside(db);
+    store__expect_work(db);
     pthread_t thread;
     int error = reason_to_cancel(db);
     error =

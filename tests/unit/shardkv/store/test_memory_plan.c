@@ -1,6 +1,7 @@
 /* The memory budget: where it comes from, and how it is divided. */
 #include "unit/base/vfs_test.h"
 
+#include "base/min_max.h"
 #include "shardkv/store/memory/memory_plan.h"
 
 #include <string.h>
@@ -130,6 +131,47 @@ static void test_memory_plan_explicit_sizes_override_the_budget(void **state)
     assert_int_equal(limits.block_bytes, 3 * MIB);
 }
 
+/* Each cache grows to its limit or to its data, and is cut back by the next adjustment. */
+static void settle(struct row_share *shares, const uint64_t *data_bytes, size_t count)
+{
+    for (int round = 0; round < 100; round++) {
+        memory_plan_lend(shares, count);
+        for (size_t i = 0; i < count; i++) {
+            assert_true(shares[i].limit_bytes >= shares[i].own_bytes);
+            shares[i].used_bytes = min_of(shares[i].limit_bytes, data_bytes[i]);
+        }
+    }
+}
+
+static void test_memory_plan_lends_unused_rows_and_recalls_them(void **)
+{
+    struct row_share shares[] = {
+        {.own_bytes = GIB}, {.own_bytes = GIB}, {.own_bytes = GIB}, {.own_bytes = GIB}};
+    settle(shares, (const uint64_t[]){9 * GIB, 0, 0, 0}, 4);
+    assert_in_range(shares[0].used_bytes, 7 * GIB / 2, 4 * GIB);
+
+    /* A later borrower gets as much as the first. */
+    settle(shares, (const uint64_t[]){9 * GIB, 9 * GIB, 0, 0}, 4);
+    assert_in_range(shares[0].used_bytes, 7 * GIB / 4, 2 * GIB);
+    assert_in_range(shares[1].used_bytes, shares[0].used_bytes - MIB, shares[0].used_bytes + MIB);
+
+    settle(shares, (const uint64_t[]){9 * GIB, 9 * GIB, GIB / 2, 9 * GIB}, 4);
+    for (size_t i = 0; i < 4; i++) {
+        assert_int_equal(shares[i].limit_bytes, GIB);
+    }
+}
+
+static void test_memory_plan_loans_leave_the_lenders_space_to_double(void **)
+{
+    for (uint64_t used = 0; used <= GIB / 2; used += GIB / 16) {
+        struct row_share shares[] = {
+            {.own_bytes = GIB, .used_bytes = used}, {.own_bytes = GIB, .used_bytes = 2 * GIB}, {}};
+        memory_plan_lend(shares, 3);
+        assert_true(shares[1].limit_bytes + (2 * used) <= 2 * GIB);
+        assert_int_equal(shares[2].limit_bytes, 0);
+    }
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, place_create, place_destroy)
 
 int main(void)
@@ -141,6 +183,8 @@ int main(void)
         TEST(test_memory_plan_memtable_grows_with_the_budget),
         TEST(test_memory_plan_rows_yield_to_every_other_need),
         TEST(test_memory_plan_explicit_sizes_override_the_budget),
+        TEST(test_memory_plan_lends_unused_rows_and_recalls_them),
+        TEST(test_memory_plan_loans_leave_the_lenders_space_to_double),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

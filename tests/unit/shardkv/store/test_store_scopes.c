@@ -36,7 +36,8 @@ static void count_note(void *context, const char *reason)
 }
 
 /* Leaves the thread in the replica's scope. */
-static void open_replica(struct replica *replica, const struct place *place, const char *name)
+static void open_replica_with_cache(struct replica *replica, const struct place *place,
+                                    const char *name, uint64_t row_cache_bytes)
 {
     char why[512] = "";
     *replica = (struct replica){.scope = scope_open(name, count_failure, replica)};
@@ -45,8 +46,13 @@ static void open_replica(struct replica *replica, const struct place *place, con
     assert_int_equal(
         store_rocksdb_open(path_in(place, name), NULL, &replica->tables, why, sizeof(why)), 0);
     const struct write_buffer_options options = {.table_bytes_max = 4096,
-                                                 .row_cache_bytes = 4096 * MIB};
+                                                 .row_cache_bytes = row_cache_bytes};
     assert_int_equal(write_buffer_open(&replica->tables, &options, &replica->buffer), 0);
+}
+
+static void open_replica(struct replica *replica, const struct place *place, const char *name)
+{
+    open_replica_with_cache(replica, place, name, 4096 * MIB);
 }
 
 static void close_replica(struct replica *replica)
@@ -182,12 +188,18 @@ static void assert_pool_sizes(uint64_t compactions, uint64_t flushes)
     rocksdb_env_destroy(env);
 }
 
-static void test_thread_pools_follow_the_open_stores(void **state)
+static void test_thread_pools_follow_the_busy_stores(void **state)
 {
     struct replica replicas[3];
     open_replica(&replicas[0], *state, "a");
     open_replica(&replicas[1], *state, "b");
     open_replica(&replicas[2], *state, "c");
+    assert_pool_sizes(1, 1);
+    const struct store_row row = {.key = bytes_of_string("key"), .value = bytes_of_string("value")};
+    for (size_t i = 0; i < 3; i++) {
+        assert_int_equal(
+            store__write_rows(replicas[i].tables.store, (const struct store_row *[]){&row}, 1), 0);
+    }
     uint64_t threads = min_of(3, cpu_count());
     assert_pool_sizes(threads, threads);
     store__update_pools(replicas[0].tables.store, true, true);
@@ -196,8 +208,10 @@ static void test_thread_pools_follow_the_open_stores(void **state)
     assert_false(store__others_are_behind(replicas[0].tables.store));
     close_replica(&replicas[0]);
     assert_pool_sizes(min_of(2, threads), min_of(2, threads));
-    close_replica(&replicas[1]);
+    ((struct store_rocksdb *)replicas[1].tables.store)->threads.busy_until_ns = 0;
+    store__update_pools(replicas[1].tables.store, false, false);
     assert_pool_sizes(1, 1);
+    close_replica(&replicas[1]);
     close_replica(&replicas[2]);
 }
 
@@ -270,6 +284,43 @@ static void test_memory_outside_the_caches_is_divided_by_budget(void **state)
     close_replica(&b);
 }
 
+/* Offers three times the replica's budget to its row cache. A new plan adjusts all caches at once. */
+static uint64_t fill_rows(const struct replica *replica, struct memory_governor *governor,
+                          const struct memory_plan *plan)
+{
+    static const uint8_t value[4096];
+    struct row_cache *rows = write_buffer_caches(&replica->buffer).rows;
+    for (uint64_t key = 0; key < 3 * plan->sizes.budget_bytes / sizeof(value); key++) {
+        row_cache_add(rows, row_cache_epoch(rows), bytes_of(&key, sizeof(key)),
+                      bytes_of(value, sizeof(value)));
+        if (key % 1024 == 0) {
+            memory_governor_set_plan(governor, plan);
+        }
+    }
+    return row_cache_stats(rows).bytes;
+}
+
+static void test_row_cache_borrows_what_other_replicas_do_not_use(void **state)
+{
+    struct replica a;
+    struct replica b;
+    const struct memory_plan plan = plan_of(256 * MIB);
+    const uint64_t own_bytes = memory_plan_divide(&plan, NULL).row_bytes;
+    open_replica_with_cache(&a, *state, "a", own_bytes);
+    open_replica_with_cache(&b, *state, "b", own_bytes);
+    struct memory_governor *first = govern(&a, plan.sizes.budget_bytes);
+    struct memory_governor *second = govern(&b, plan.sizes.budget_bytes);
+    uint64_t share_bytes = row_limit_bytes(&a);
+
+    assert_true(fill_rows(&a, first, &plan) > share_bytes * 5 / 4);
+    assert_true(fill_rows(&b, second, &plan) <= own_bytes);
+    assert_true(row_cache_stats(write_buffer_caches(&a.buffer).rows).bytes <= own_bytes);
+    memory_governor_destroy(second);
+    memory_governor_destroy(first);
+    close_replica(&a);
+    close_replica(&b);
+}
+
 int main(void)
 {
 #define TEST(name) cmocka_unit_test_setup_teardown(name, place_create, place_destroy)
@@ -277,9 +328,10 @@ int main(void)
         TEST(test_corruption_fails_one_replica_and_nothing_more_is_written),
         TEST(test_failed_sync_fails_the_replica_and_the_store_reopens),
         TEST(test_removed_guard_is_not_called),
-        TEST(test_thread_pools_follow_the_open_stores),
+        TEST(test_thread_pools_follow_the_busy_stores),
         TEST(test_client_memory_follows_the_sum_of_the_budgets),
         TEST(test_memory_outside_the_caches_is_divided_by_budget),
+        TEST(test_row_cache_borrows_what_other_replicas_do_not_use),
     };
     log_set_level(LOG_ERROR);
     return cmocka_run_group_tests(tests, NULL, NULL);
