@@ -4,15 +4,15 @@
 #include "base/codec.h"
 #include "base/threads/routine.h"
 #include "server/auth/rules_exchange.h"
+#include <stdlib.h>
 #include <string.h>
 
 #define TICK_NS (200 * NS_PER_MS)
 
-struct access {
+struct server_access {
     struct server *server;
     struct node *node;
-    server_access_fn tick;
-    void *context;
+    struct routine *routine;
     struct rules_exchange *exchange;
     uint64_t instance_id;           /* the node loop's copy */
     struct raft_membership initial; /* at startup */
@@ -21,13 +21,13 @@ struct access {
 
 static void frame_sending(void *context, uint64_t peer, struct buf *frame)
 {
-    const struct access *access = context;
+    const struct server_access *access = context;
     rules_exchange_send(access->exchange, peer, frame);
 }
 
 static bool frame_received(void *context, struct bytes frame)
 {
-    struct access *access = context;
+    struct server_access *access = context;
     if (access->instance_id == 0) {
         access->instance_id = node_foundation(access->node);
     }
@@ -36,7 +36,7 @@ static bool frame_received(void *context, struct bytes frame)
 
 static void stream_opening(void *context, uint64_t peer, struct buf *vouchers)
 {
-    const struct access *access = context;
+    const struct server_access *access = context;
     vouchers_present(auth_vouchers(access->server->auth), peer, vouchers);
 }
 
@@ -65,7 +65,8 @@ static void save(struct server *server, const struct node_status *replica)
 
 /* The membership replaces --peers, which may name hosts that have left. The exception is a group that
  * has moved as a whole: an entry then counts until that member's address is updated. */
-static void update_servers(const struct access *access, const struct raft_membership *membership)
+static void update_servers(const struct server_access *access,
+                           const struct raft_membership *membership)
 {
     const char *members[RAFT_MEMBERS_MAX];
     const char *peers[RAFT_MEMBERS_MAX];
@@ -95,19 +96,20 @@ static uint64_t next_tick_ns(void)
 /* routine_fn */
 static uint64_t maintain(void *context)
 {
-    const struct access *access = context;
+    const struct server_access *access = context;
     struct server *server = access->server;
     struct node_status status;
     node_status(access->node, &status);
     if (status.raft.commit >= status.raft.membership.position.index) {
         update_servers(access, &status.raft.membership);
     }
-    access->tick(access->context, auth_review_streams(server->auth, server->rpc_server));
+    server->access_tick(server->access_context,
+                        auth_review_streams(server->auth, server->rpc_server));
     save(server, &status);
     return next_tick_ns();
 }
 
-static void prepare(struct access *access)
+static void prepare(struct server_access *access)
 {
     struct server *server = access->server;
     struct node_status status;
@@ -127,30 +129,40 @@ static void prepare(struct access *access)
     }
 }
 
-enum server_exit server_access_run(struct server *server, struct node *node, server_access_fn tick,
-                                   void *context)
+enum server_exit server_access_start(struct server *server, struct node *node)
 {
     if (server->settings.tls_ca == NULL && auth_is_confirmed(server->auth)) {
-        return server_main_run(server, node);
+        return SERVER_EXIT_OK;
     }
-    struct access access = {.server = server, .node = node, .tick = tick, .context = context};
-    struct routine *routine = NULL;
-    prepare(&access);
+    struct server_access *access = mem_alloc(sizeof(*access));
+    *access = (struct server_access){.server = server, .node = node};
+    prepare(access);
     const struct routine_options options = {
-        .name = "access", .run = maintain, .context = &access, .first_run_ns = next_tick_ns()};
-    int error = routine_create(&options, &routine);
+        .name = "access", .run = maintain, .context = access, .first_run_ns = next_tick_ns()};
+    int error = routine_create(&options, &access->routine);
     if (error != 0) {
         server_main_complain("cannot start: %s", err_text(error));
+        free(access);
         return SERVER_EXIT_FAILURE;
     }
-    access.exchange = rules_exchange_create(server->auth, server->cluster_id);
+    access->exchange = rules_exchange_create(server->auth, server->cluster_id);
     node_set_frame_hooks(
-        node, (struct node_frame_hooks){frame_sending, frame_received, stream_opening, &access});
+        node, (struct node_frame_hooks){frame_sending, frame_received, stream_opening, access});
     rpc_set_server_check(server->rpc, auth_guard(server->auth));
-    enum server_exit code = server_main_run(server, node);
-    node_stop(node); /* also after a failed start, so that the hooks are no longer called */
-    routine_destroy(routine);
+    server->access = access;
+    return SERVER_EXIT_OK;
+}
+
+void server_access_stop(struct server *server)
+{
+    struct server_access *access = server->access;
+    if (access == NULL) {
+        return;
+    }
+    node_stop(access->node);
+    routine_destroy(access->routine);
     rpc_set_server_check(server->rpc, NULL);
-    rules_exchange_destroy(access.exchange);
-    return code;
+    rules_exchange_destroy(access->exchange);
+    free(access);
+    server->access = NULL;
 }

@@ -5,12 +5,9 @@
 
 #include "server/server_main.h"
 
-/* Called a few times a second on a thread of its own, if the server has TLS or started without
- * confirmed rules. `changed`: the rules changed or a credential expired. */
-typedef void (*server_access_fn)(void *context, bool changed);
-
-/* server_main_run, with that work around it. */
-enum server_exit server_access_run(struct server *server, struct node *node, server_access_fn tick,
-                                   void *context) MUST_USE;
+/* Before the node starts. An error was reported. */
+enum server_exit server_access_start(struct server *server, struct node *node) MUST_USE;
+/* Also after a failed start. It stops the node, which calls into this module. */
+void server_access_stop(struct server *server);
 
 #endif

@@ -1,4 +1,4 @@
-/* The bootstrap of a server; see server_main.h. Its main thread only. Only stop_wait sees signals. */
+/* The bootstrap of a server; see server_main.h. One thread at a time. Only stop_wait sees signals. */
 #include "server/server_main.h"
 
 #include "base/assert.h"
@@ -12,6 +12,7 @@
 #include "proto/instance_id.h"
 #include "proto/shard_hash.h"
 #include "server/host/hosted.h"
+#include "server/server_access.h"
 #include "server/server_data.h"
 #include "server/server_limits.h"
 #include "server/server_notify.h"
@@ -476,17 +477,6 @@ bool server_main_parse(const struct server_program *program, int argc, char **ar
 
 /* ---- the process ----------------------------------------------------------------------------- */
 
-/* The signal's number, or -1 after `wait_ns`. */
-static int await_signal(const struct server *server, uint64_t wait_ns)
-{
-    if (server->hosted != NULL) {
-        return hosted_await_signal(server->hosted, wait_ns);
-    }
-    const sigset_t set = server_process_signals();
-    const struct timespec wait = {(time_t)(wait_ns / NS_PER_S), (long)(wait_ns % NS_PER_S)};
-    return sigtimedwait(&set, NULL, &wait);
-}
-
 /* The supervisor may share its terminal with this process, and sends SIGHUP only to reload. */
 static bool is_supervised(void)
 {
@@ -494,45 +484,53 @@ static bool is_supervised(void)
     return value != NULL && strcmp(value, "1") == 0;
 }
 
-static int stop_wait(struct server *server, struct node *node)
+bool server_main_stops_on(int signal_number)
+{
+    /* A server that was started in a terminal exits when that is closed. */
+    return signal_number == SIGTERM || signal_number == SIGINT ||
+           (signal_number == SIGHUP && !is_supervised() && isatty(log_stderr_fd()) != 0);
+}
+
+uint64_t server_main_tend(struct server *server, int signal_number)
+{
+    struct node *node = server->running;
+    bool owns_process = server->hosted == NULL;
+    if (signal_number == SERVER_YIELD_SIGNAL && is_supervised()) {
+        node_yield_leadership(node, SERVER_YIELD_NS);
+    }
+    if (signal_number == SIGHUP) {
+        struct flag rows[SERVER_FLAGS_MAX];
+        server_reload(server, rows, rows_fill(server, rows));
+    }
+    if (owns_process && signal_number == SIGHUP) {
+        rpc_reload_tls(server->rpc);
+    }
+    if (owns_process) {
+        server_limits_trim();
+    }
+    server_listen_log_exposure(server);
+    server_data_tend(server, node);
+    return server_room_tend(server, node, &server->room);
+}
+
+/* Returns the signal that stops the server. */
+static int stop_wait(struct server *server)
 {
     struct server_notify notify;
-    server_notify_ready(&notify, node);
+    server_notify_ready(&notify, server->running);
     uint64_t interval_ns = notify.watchdog_ns / 3; /* one may come late */
     if (interval_ns == 0 || interval_ns > SERVER_TRIM_INTERVAL_S * NS_PER_S) {
         interval_ns = SERVER_TRIM_INTERVAL_S * NS_PER_S;
     }
-    enum node_room room = NODE_ROOM_ENOUGH;
-    uint64_t wait_ns = min_of(interval_ns, server_room_tend(server, node, &room));
-    bool owns_process = server->hosted == NULL;
-    int number = 0;
-    /* Whoever started it in a terminal, and closes that, wants it to end. */
-    bool is_service = is_supervised() || isatty(log_stderr_fd()) == 0;
-    while ((number = await_signal(server, wait_ns)) < 0 || (number == SIGHUP && is_service) ||
-           number == SERVER_YIELD_SIGNAL) {
-        if (number == SERVER_YIELD_SIGNAL && is_supervised()) {
-            node_yield_leadership(node, SERVER_YIELD_NS);
-        }
-        if (number == SIGHUP) {
-            struct flag rows[SERVER_FLAGS_MAX];
-            server_reload(server, rows, rows_fill(server, rows));
-        }
-        if (owns_process && number == SIGHUP) {
-            rpc_reload_tls(server->rpc);
-        }
-        if (owns_process) {
-            server_limits_trim();
-        }
-        server_listen_log_exposure(server);
-        server_data_tend(server, node);
-        server_notify_tend(&notify, node);
-        wait_ns = min_of(interval_ns, server_room_tend(server, node, &room));
-    }
-    if (!owns_process) {
-        return number;
-    }
-    server_notify_stopping();
     sigset_t set = server_process_signals();
+    int number = -1;
+    do {
+        uint64_t wait_ns = min_of(interval_ns, server_main_tend(server, number));
+        server_notify_tend(&notify, server->running);
+        const struct timespec wait = {(time_t)(wait_ns / NS_PER_S), (long)(wait_ns % NS_PER_S)};
+        number = sigtimedwait(&set, NULL, &wait);
+    } while (!server_main_stops_on(number));
+    server_notify_stopping();
     if (is_supervised()) {
         sigdelset(&set, SIGHUP); /* a late reload must not cut the shutdown short */
     }
@@ -669,7 +667,7 @@ static int apply_snapshot_rate(void *node, uint64_t bytes_per_s, char *why, size
     return error;
 }
 
-enum server_exit server_main_run(struct server *server, struct node *node)
+static enum server_exit listen_and_start(struct server *server, struct node *node)
 {
     node_set_snapshot_rate(node, server->settings.snapshot_bytes_per_s);
     server_reload_add(server,
@@ -702,22 +700,43 @@ enum server_exit server_main_run(struct server *server, struct node *node)
     log_event(LOG_INFO, "ready", "listen=%s port=%u cluster=%s members=%zu data=%s", server->listen,
               (unsigned)rpc_server_port(server->rpc_server), server->settings.cluster,
               server->peers.count, server->settings.data);
-    int number = stop_wait(server, node);
-    log_event(LOG_INFO, "stopping", "signal=%s",
-              number == SIGINT   ? "INT"
-              : number == SIGHUP ? "HUP"
-                                 : "TERM");
+    return SERVER_EXIT_OK;
+}
+
+enum server_exit server_main_start(struct server *server, struct node *node)
+{
+    enum server_exit code = server_access_start(server, node);
+    code = code != SERVER_EXIT_OK ? code : listen_and_start(server, node);
+    if (code != SERVER_EXIT_OK) {
+        server_access_stop(server);
+        return code;
+    }
+    server->running = node;
+    return SERVER_EXIT_OK;
+}
+
+void server_main_stop(struct server *server, int signal_number)
+{
+    ASSERT(server->running != NULL);
+    log_event(LOG_INFO, "stopping", "signal=%s", sigabbrev_np(signal_number));
     if (scope_has_failed(scope_current())) {
         server->settings.stop_grace_ns = 0; /* no reply can leave */
     }
     if (server->stopping != NULL) {
         server->stopping(server->stopping_context);
     }
-    node_stop(node);
+    node_stop(server->running);
     tls_transition_stop(server->tls_transition);
     rpc_server_shutdown(server->rpc_server, server->settings.stop_grace_ns);
     log_event(LOG_INFO, "stopped", "listen=%s", server->listen);
-    return SERVER_EXIT_OK;
+    server_access_stop(server);
+    server->running = NULL;
+}
+
+void server_main_run(struct server *server)
+{
+    ASSERT(server->hosted == NULL);
+    server_main_stop(server, stop_wait(server));
 }
 
 void server_main_close(struct server *server)

@@ -6,13 +6,13 @@
  *   server_main_open    signals blocked, log set up, rpc and its server made (nothing listens yet),
  *                       node options filled
  *   (the program opens its state machine, node_create, node_add_methods and its own methods)
- *   server_main_run     listens, starts the node, logs "ready", waits for SIGTERM or SIGINT, stops
- *                       the node, shuts the server down
+ *   server_main_start   listens, starts the node, logs "ready"
+ *   server_main_run     waits for SIGTERM or SIGINT, stops the node, shuts the server down
  *   (the program destroys its services, node_destroy, closes its state machine)
  *   server_main_close   destroys the server and rpc
  *
- * A replica in a host (host/hosted.h) does the same on its own thread, but the host provides the
- * signals, the log and the rpc. */
+ * A replica in a host (host/hosted.h) does the same in a routine. The host provides the signals, the
+ * log and the rpc, and calls the steps of server_main_run itself. */
 #ifndef RAFT_NODE_SERVER_MAIN_H
 #define RAFT_NODE_SERVER_MAIN_H
 
@@ -137,7 +137,15 @@ struct server {
     /* Called once when the process was told to stop, before anything else is; NULL: nobody cares. */
     void (*stopping)(void *context);
     void *stopping_context;
+    /* Called a few times a second from a routine, if the server has TLS or started without
+     * confirmed rules. `changed`: the rules changed or a credential expired. Set it before
+     * server_main_start. */
+    void (*access_tick)(void *context, bool changed);
+    void *access_context;
+    struct server_access *access;
     struct node_options node; /* filled but for group_id, which is the one given to open */
+    struct node *running;     /* from server_main_start until server_main_stop */
+    enum node_room room;      /* on the disk, as last reported to it */
 };
 
 /* True: go on. False: end with *exit_code (0 after --help or --version); everything was said
@@ -148,8 +156,15 @@ bool server_main_parse(const struct server_program *program, int argc, char **ar
 /* Before any thread exists, unless it is hosted. SERVER_EXIT_OK, or everything was said and nothing is left behind.
  * `server` must stay where it is until server_main_close. */
 enum server_exit server_main_open(struct server *server, uint64_t group_id) MUST_USE;
-enum server_exit server_main_run(struct server *server, struct node *node) MUST_USE;
-/* Also right after a failed run, or when the program gives up between open and run. */
+enum server_exit server_main_start(struct server *server, struct node *node) MUST_USE;
+/* After a successful start: calls the next three functions until the server has stopped. */
+void server_main_run(struct server *server);
+bool server_main_stops_on(int signal_number);
+/* Handles any other signal, or -1 for none, and does the periodic work. Returns the time within
+ * which it must be called again. */
+uint64_t server_main_tend(struct server *server, int signal_number);
+void server_main_stop(struct server *server, int signal_number);
+/* Also right after a failed start, or when the program gives up between open and start. */
 void server_main_close(struct server *server);
 
 /* What lies in --data cannot be opened: says so, with `why` (or the error's text when that is empty) and what

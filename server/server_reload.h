@@ -4,7 +4,7 @@
 
 #include "server/server_main.h"
 
-/* Makes a flag reloadable. Its context must stay valid until server_main_run returns. */
+/* Makes a flag reloadable. Its context must stay valid until the server has stopped. */
 void server_reload_add(struct server *server, struct server_live_flag flag);
 
 /* Applies the log level and the live flags; those that are no longer given return to their defaults.

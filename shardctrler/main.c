@@ -7,7 +7,6 @@
 #include "server/api/memory.h"
 #include "server/monitor/monitor.h"
 #include "server/recover_command.h"
-#include "server/server_access.h"
 #include "server/server_main.h"
 #include "shardctrler/balancer.h"
 #include "shardctrler/config_machine.h"
@@ -146,9 +145,12 @@ static enum server_exit run(struct controller *controller, struct config_machine
                                                            .stopping = stopping,
                                                            .context = controller},
                                  &monitor);
-        exit_code = exit_code != SERVER_EXIT_OK
-                        ? exit_code
-                        : server_access_run(server, node, service_access_tick, service);
+        server->access_tick = service_access_tick;
+        server->access_context = service;
+        exit_code = exit_code != SERVER_EXIT_OK ? exit_code : server_main_start(server, node);
+        if (exit_code == SERVER_EXIT_OK) {
+            server_main_run(server);
+        }
         monitor_close(monitor);
     }
     placement_destroy(controller->placement);

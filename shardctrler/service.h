@@ -31,7 +31,7 @@ int service_attach(struct service *service, struct node *node, struct rpc_server
  * share fairly. Start them before the server, and stop them after the server and the node. */
 int service_start_workers(struct service *service) MUST_USE;
 void service_stop_workers(struct service *service);
-/* A server_access_fn whose context is the service. It reads `certificate_file`. */
+/* A server.access_tick whose context is the service. It reads `certificate_file`. */
 void service_access_tick(void *context, bool changed);
 /* After the node stopped and the server was shut down. */
 void service_destroy(struct service *service);

@@ -16,7 +16,6 @@
 #include "server/host/host.h"
 #include "server/monitor/monitor.h"
 #include "server/recover_command.h"
-#include "server/server_access.h"
 #include "server/server_limits.h"
 #include "server/server_main.h"
 #include "server/server_reload.h"
@@ -38,10 +37,12 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { WHY_BYTES = 512 };
+enum { WHY_BYTES = 512, FLAG_COUNT = 11 };
 
 struct program {
     struct server server;
+    struct server_program description;
+    struct flag flags[FLAG_COUNT];
     uint64_t group_id;
     const char *controllers;
     uint64_t controllers_id; /* their instance ID at startup; 0: not known */
@@ -194,7 +195,7 @@ static void stamp_request(void *context, struct buf *request)
     rules_exchange_stamp(program->server.auth, request);
 }
 
-/* server_access_fn */
+/* server.access_tick */
 static void access_tick(void *context, bool changed)
 {
     confirm_roles(context);
@@ -590,7 +591,8 @@ static void encode_recovered(struct buf *command)
                       command);
 }
 
-static enum server_exit serve(struct program *program)
+/* After an error, everything is closed again. */
+static enum server_exit start(struct program *program)
 {
     const struct system_memory system = system_memory_read("");
     program->memory_plan = memory_plan_make(&program->memory, &system);
@@ -615,13 +617,17 @@ static enum server_exit serve(struct program *program)
     if (code == SERVER_EXIT_OK) {
         server_reload_add(&program->server,
                           (struct server_live_flag){"memory", apply_memory, program});
-        code = server_access_run(&program->server, program->node, access_tick, program);
+        program->server.access_tick = access_tick;
+        program->server.access_context = program;
+        code = server_main_start(&program->server, program->node);
     }
-    close_all(program);
+    if (code != SERVER_EXIT_OK) {
+        close_all(program);
+    }
     return code;
 }
 
-static enum server_exit parse_and_serve(struct program *program, int argc, char **argv,
+static enum server_exit parse_and_start(struct program *program, int argc, char **argv,
                                         struct hosted *hosted)
 {
     const uint64_t mib = 1024 * 1024;
@@ -663,7 +669,9 @@ static enum server_exit parse_and_serve(struct program *program, int argc, char 
         {"scrub-every", FLAG_DURATION, &program->scrub_every_ns, NS_PER_S, 8760 * 3600 * NS_PER_S,
          false, NULL, "TIME", "interval between the starts of two scrubs"},
     };
-    const struct server_program description = {
+    static_assert(sizeof(flags) == sizeof(program->flags));
+    memcpy(program->flags, flags, sizeof(flags));
+    program->description = (struct server_program){
         .name = "shardkv",
         .summary = "Run one replica of a shard group, which stores the keys of the shards assigned "
                    "to it.",
@@ -674,27 +682,40 @@ static enum server_exit parse_and_serve(struct program *program, int argc, char 
                     "shardkv --config /etc/shardkv/1.conf\n"
                     "shardkv --config /etc/shardkv/1.conf --check",
         .details = "To have replicas placed and repaired automatically, see `shardkv node --help`.",
-        .flags = flags,
-        .flag_count = sizeof(flags) / sizeof(flags[0]),
+        .flags = program->flags,
+        .flag_count = FLAG_COUNT,
         .check = check_flags,
         .check_context = program,
         .controllers = &program->controllers,
     };
     enum server_exit code = SERVER_EXIT_OK;
-    if (!server_main_parse(&description, argc, argv, &program->server, &code)) {
+    if (!server_main_parse(&program->description, argc, argv, &program->server, &code)) {
         return code;
     }
     program->server.hosted = hosted;
-    return serve(program);
+    return start(program);
 }
 
-/* hosted_main_fn */
-static enum server_exit replica_main(int argc, char **argv, struct hosted *hosted)
+/* hosted_program.open */
+static enum server_exit open_replica(int argc, char **argv, struct hosted *hosted,
+                                     struct server **out)
 {
     struct program *program = mem_calloc(1, sizeof(*program));
-    enum server_exit code = parse_and_serve(program, argc, argv, hosted);
-    free(program);
+    enum server_exit code = parse_and_start(program, argc, argv, hosted);
+    *out = program->server.running != NULL ? &program->server : NULL;
+    if (*out == NULL) {
+        free(program);
+    }
     return code;
+}
+
+/* hosted_program.close */
+static void close_replica(struct server *server)
+{
+    static_assert(offsetof(struct program, server) == 0);
+    struct program *program = (struct program *)server;
+    close_all(program);
+    free(program);
 }
 
 int main(int argc, char **argv)
@@ -710,7 +731,14 @@ int main(int argc, char **argv)
         return agent_main(argc - 1, argv + 1, half < allowed ? half : allowed, encode_recovered);
     }
     if (argc > 1 && strcmp(argv[1], "host") == 0) {
-        return (int)host_main(argc - 1, argv + 1, replica_main);
+        return (int)host_main(argc - 1, argv + 1,
+                              (struct hosted_program){open_replica, close_replica});
     }
-    return (int)replica_main(argc, argv, NULL);
+    struct server *server = NULL;
+    enum server_exit code = open_replica(argc, argv, NULL, &server);
+    if (server != NULL) {
+        server_main_run(server);
+        close_replica(server);
+    }
+    return (int)code;
 }

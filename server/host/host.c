@@ -241,10 +241,10 @@ static void run(struct replica_host *host)
     }
 }
 
-enum server_exit host_main(int argc, char **argv, hosted_main_fn main_of_replica)
+enum server_exit host_main(int argc, char **argv, struct hosted_program program)
 {
     static struct replica_host host;
-    host.resources.main = main_of_replica;
+    host.resources.program = program;
     if (getenv("SHARDKV_RUN_BY_NODE") == nullptr) {
         server_main_complain("only a node runs this command; see `shardkv node --help`");
         return SERVER_EXIT_USAGE;

@@ -10,6 +10,6 @@
 #include "server/host/hosted.h"
 
 /* `argv[0]` is the subcommand. */
-enum server_exit host_main(int argc, char **argv, hosted_main_fn main_of_replica);
+enum server_exit host_main(int argc, char **argv, struct hosted_program program);
 
 #endif

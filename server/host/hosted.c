@@ -2,12 +2,12 @@
 #include "server/host/hosted.h"
 
 #include "base/assert.h"
-#include "base/threads/condition.h"
+#include "base/threads/routine.h"
 #include "base/threads/scope.h"
-#include "base/threads/thread.h"
 
 #include <inttypes.h>
 #include <signal.h>
+#include <stdatomic.h>
 #include <stdlib.h>
 #include <sys/eventfd.h>
 #include <unistd.h>
@@ -16,14 +16,12 @@ struct hosted {
     const struct host_resources *resources;
     struct host_message start;
     struct scope *scope;
-    pthread_t thread;
-    bool has_thread;
-    pthread_mutex_t mutex; /* guards the rest */
-    pthread_cond_t signaled;
-    uint32_t pending; /* a bit for each signal */
-    uint64_t failed_ns;
-    bool has_ended;
-    enum server_exit exit_code;
+    struct routine *routine;  /* NULL: it could not be created */
+    struct server *server;    /* the routine's; NULL: not open */
+    _Atomic uint32_t pending; /* a bit for each signal */
+    _Atomic uint64_t failed_ns;
+    atomic_bool has_ended;
+    enum server_exit exit_code; /* valid once it has ended */
 };
 
 static void report(const struct hosted *hosted, const char *verb, unsigned number)
@@ -50,22 +48,21 @@ void hosted_report_metrics_port(const struct hosted *hosted, uint16_t port)
 void hosted_signal(struct hosted *hosted, int number)
 {
     ASSERT_CMP(number, <, 32);
-    pthread_mutex_lock(&hosted->mutex);
     hosted->pending |= UINT32_C(1) << number;
-    pthread_cond_signal(&hosted->signaled);
-    pthread_mutex_unlock(&hosted->mutex);
+    if (hosted->routine != nullptr) {
+        routine_wake(hosted->routine);
+    }
 }
 
-int hosted_await_signal(struct hosted *hosted, uint64_t wait_ns)
+/* Returns -1 if none is pending. */
+static int take_signal(struct hosted *hosted)
 {
-    uint64_t deadline_ns = clock_now_ns(clock_system()) + wait_ns;
-    pthread_mutex_lock(&hosted->mutex);
-    while (hosted->pending == 0 &&
-           condition_wait_until(&hosted->signaled, &hosted->mutex, deadline_ns)) {
+    uint32_t pending = hosted->pending;
+    if (pending == 0) {
+        return -1;
     }
-    int number = hosted->pending != 0 ? __builtin_ctz(hosted->pending) : -1;
-    hosted->pending &= hosted->pending - 1;
-    pthread_mutex_unlock(&hosted->mutex);
+    int number = __builtin_ctz(pending);
+    hosted->pending &= ~(UINT32_C(1) << number);
     return number;
 }
 
@@ -73,37 +70,51 @@ int hosted_await_signal(struct hosted *hosted, uint64_t wait_ns)
 static void note_failure(void *context)
 {
     struct hosted *hosted = context;
-    pthread_mutex_lock(&hosted->mutex);
     hosted->failed_ns = clock_now_ns(clock_system());
-    pthread_mutex_unlock(&hosted->mutex);
     hosted_signal(hosted, SIGTERM);
     (void)eventfd_write(hosted->resources->changed, 1);
 }
 
 uint64_t hosted_failed_ns(struct hosted *hosted)
 {
-    pthread_mutex_lock(&hosted->mutex);
-    uint64_t failed_ns = hosted->failed_ns;
-    pthread_mutex_unlock(&hosted->mutex);
-    return failed_ns;
+    return hosted->failed_ns;
 }
 
 static void end(struct hosted *hosted, enum server_exit code)
 {
-    pthread_mutex_lock(&hosted->mutex);
-    hosted->has_ended = true;
     hosted->exit_code = hosted->failed_ns != 0 ? SERVER_EXIT_DISK : code;
-    pthread_mutex_unlock(&hosted->mutex);
+    hosted->has_ended = true;
     (void)eventfd_write(hosted->resources->changed, 1);
 }
 
-static void *thread_main(void *context)
+/* routine_fn */
+static uint64_t run(void *context)
 {
     struct hosted *hosted = context;
-    (void)scope_enter(hosted->scope);
-    end(hosted, hosted->resources->main((int)hosted->start.arguments.count,
-                                        hosted->start.arguments.items, hosted));
-    return nullptr;
+    const struct hosted_program *program = &hosted->resources->program;
+    if (hosted->has_ended) {
+        return ROUTINE_WHEN_WOKEN;
+    }
+    if (hosted->server == nullptr) {
+        enum server_exit code =
+            program->open((int)hosted->start.arguments.count, hosted->start.arguments.items, hosted,
+                          &hosted->server);
+        if (hosted->server == nullptr) {
+            end(hosted, code);
+            return ROUTINE_WHEN_WOKEN;
+        }
+    }
+    int number = take_signal(hosted);
+    if (server_main_stops_on(number)) {
+        server_main_stop(hosted->server, number);
+        program->close(hosted->server);
+        hosted->server = nullptr;
+        end(hosted, SERVER_EXIT_OK);
+        return ROUTINE_WHEN_WOKEN;
+    }
+    uint64_t wait_ns = server_main_tend(hosted->server, number);
+    uint64_t now_ns = clock_now_ns(clock_system());
+    return hosted->pending != 0 ? now_ns : routine_next_tick(now_ns, wait_ns);
 }
 
 struct hosted *hosted_start(const struct host_resources *resources, struct host_message *start)
@@ -115,13 +126,16 @@ struct hosted *hosted_start(const struct host_resources *resources, struct host_
     hosted->resources = resources;
     hosted->start = *start;
     *start = (struct host_message){};
-    pthread_mutex_init(&hosted->mutex, nullptr);
-    condition_init(&hosted->signaled);
     hosted->scope = scope_open(label, note_failure, hosted);
-    hosted->has_thread = thread_start(&hosted->thread, "replica", thread_main, hosted) == 0;
-    if (!hosted->has_thread) {
+    const struct routine_options options = {.name = "replica", .run = run, .context = hosted};
+    struct scope *previous = scope_enter(hosted->scope);
+    int error = routine_create(&options, &hosted->routine);
+    (void)scope_enter(previous);
+    if (error != 0) {
         server_main_complain("cannot start a thread; check the limit on processes");
         end(hosted, SERVER_EXIT_FAILURE);
+    } else {
+        routine_wake(hosted->routine);
     }
     return hosted;
 }
@@ -133,20 +147,13 @@ bool hosted_is_named(const struct hosted *hosted, const struct host_message *mes
 
 bool hosted_reap(struct hosted *hosted)
 {
-    pthread_mutex_lock(&hosted->mutex);
-    bool has_ended = hosted->has_ended;
-    pthread_mutex_unlock(&hosted->mutex);
-    if (!has_ended) {
+    if (!hosted->has_ended) {
         return false;
     }
-    if (hosted->has_thread) {
-        pthread_join(hosted->thread, nullptr);
-    }
-    scope_close(hosted->scope);
+    scope_close(hosted->scope); /* first, because a failure would wake the routine */
+    routine_destroy(hosted->routine);
     report(hosted, "exited", hosted->exit_code);
     host_message_deinit(&hosted->start);
-    pthread_cond_destroy(&hosted->signaled);
-    pthread_mutex_destroy(&hosted->mutex);
     free(hosted);
     return true;
 }

@@ -1,4 +1,4 @@
-/* One replica in a host (host.h). It has a thread in place of a process's main thread, a scope
+/* One replica in a host (host.h). It has a routine in place of a process's main thread, a scope
  * (base/threads/scope.h), and signals that the host passes on. */
 #ifndef SERVER_HOST_HOSTED_H
 #define SERVER_HOST_HOSTED_H
@@ -8,12 +8,15 @@
 
 struct hosted;
 
-/* The replica's main function. It passes `hosted` on in struct server. */
-typedef enum server_exit (*hosted_main_fn)(int argc, char **argv, struct hosted *hosted);
+struct hosted_program {
+    /* Starts a server, with `hosted` in struct server. gives *out, or NULL with the exit code. */
+    enum server_exit (*open)(int argc, char **argv, struct hosted *hosted, struct server **out);
+    void (*close)(struct server *server); /* takes one that has stopped */
+};
 
 /* What all replicas of a host share. It outlives them. */
 struct host_resources {
-    hosted_main_fn main;
+    struct hosted_program program;
     struct rpc *rpc;
     struct shared_log *shared_log; /* NULL: each replica syncs its own log */
     int changed;                   /* an eventfd; written when a replica has failed or ended */
@@ -22,9 +25,6 @@ struct host_resources {
 /* ---- for the replica ---- */
 
 const struct host_resources *hosted_resources(const struct hosted *hosted);
-/* As sigtimedwait: returns the signal's number, or -1 after `wait_ns`. A failure of the replica's scope
- * arrives as SIGTERM. */
-int hosted_await_signal(struct hosted *hosted, uint64_t wait_ns);
 void hosted_report_metrics_port(const struct hosted *hosted, uint16_t port);
 
 /* ---- for the host's main thread ---- */
@@ -32,6 +32,7 @@ void hosted_report_metrics_port(const struct hosted *hosted, uint16_t port);
 /* takes a `start` message; gives. If no thread can start, the replica has ended at once. */
 struct hosted *hosted_start(const struct host_resources *resources, struct host_message *start);
 bool hosted_is_named(const struct hosted *hosted, const struct host_message *message);
+/* A failure of the replica's scope also stops it, as SIGTERM does. */
 void hosted_signal(struct hosted *hosted, int number);
 /* When the replica failed, on the monotonic clock; 0: it has not. */
 uint64_t hosted_failed_ns(struct hosted *hosted);

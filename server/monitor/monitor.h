@@ -21,7 +21,7 @@ struct monitor_options {
     void *context;
 };
 
-/* Before server_main_run. SERVER_EXIT_ADDRESS: the address of --metrics cannot be had. Whatever
+/* Before server_main_start. SERVER_EXIT_ADDRESS: the address of --metrics cannot be had. Whatever
  * it is, everything was said. gives *out, NULL unless it is SERVER_EXIT_OK. */
 enum server_exit monitor_open(const struct monitor_options *options, struct monitor **out) MUST_USE;
 /* takes; before anything that is told of is destroyed. NULL is fine. */
