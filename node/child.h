@@ -51,10 +51,12 @@ struct memory_shares child_memory_shares(const struct child_common *common);
 /* The --disk-reserve of the data replicas. */
 uint64_t child_disk_reserve(const struct child_common *common);
 
-/* DIR/replicas/GROUP-ID or a gateway's DIR/FILE, followed by `suffix`. */
+/* DIR/replicas/GROUP-ID, followed by `suffix`. */
 void child_path(const struct child_common *common, struct replica_name name, const char *suffix,
                 char out[VFS_PATH_BYTES_MAX]);
-int child_write_settings(const struct child_common *common, struct replica_name name) MUST_USE;
+/* All children of one kind read the same settings file. `dir` is the node's. Any thread. */
+void child_settings_path(const char *dir, enum child_kind kind, char out[VFS_PATH_BYTES_MAX]);
+int child_write_settings(const struct child_common *common, enum child_kind kind) MUST_USE;
 /* gives a list that ends with NULL. */
 char **child_command_line(const struct child_common *common, const struct replica_spec *spec);
 void child_command_line_free(char **words);

@@ -4,6 +4,7 @@
 #include "base/metrics.h"
 #include "base/threads/worker.h"
 #include "node/agent_internal.h"
+#include "node/child.h"
 #include "node/recent_logs.h"
 #include "node/web/metrics.h"
 #include "proto/methods.h"
@@ -108,9 +109,11 @@ static int read_config(const struct agent *agent, const char *file, struct buf *
 {
     char path[VFS_PATH_BYTES_MAX];
     struct buf text = {0};
-    (void)snprintf(path, sizeof(path), "%.3900s/%s%s", agent->dir,
-                   node_gateway_of_file(file, ".conf") < NODE_GATEWAY_COUNT ? "" : "replicas/",
-                   file);
+    enum node_gateway_id gateway = node_gateway_of_file(file, ".conf");
+    const struct replica_name name = gateway < NODE_GATEWAY_COUNT
+                                         ? (struct replica_name){gateway, 0}
+                                         : (struct replica_name){strtoull(file, NULL, 10), 1};
+    child_settings_path(agent->dir, child_kind_of(name), path);
     int error = vfs_read_all(vfs_system(), path, CONFIG_BYTES_MAX, &text);
     buf_append(&text, "", 1);
     for (char *rest = (char *)text.data; error == 0 && rest != NULL;) {

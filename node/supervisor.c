@@ -18,6 +18,7 @@
 #include <signal.h>
 #include <sys/stat.h>
 #include <sys/wait.h>
+#include <unistd.h>
 
 #define RESTART_MIN_NS (100 * NS_PER_MS)
 #define RESTART_MAX_NS (10 * NS_PER_S)
@@ -206,7 +207,7 @@ static void start(struct supervisor *supervisor, struct child *child, uint64_t n
                                       child->shard_count};
     char more[160];
     /* With a settings file from before, it may start all the same. */
-    int error = child_write_settings(&supervisor->common, spec.name);
+    int error = child_write_settings(&supervisor->common, child_kind_of(spec.name));
     if (error != 0) {
         (void)snprintf(more, sizeof(more), " error=%s", err_name(error));
         log_child(LOG_ERROR, "node.settings_not_written", child, more);
@@ -312,8 +313,6 @@ static bool move_to_trash(struct supervisor *supervisor, const struct child *chi
     if (error != 0 && error != ERR_NOT_FOUND) {
         return false;
     }
-    child_path(&supervisor->common, child->status.name, ".conf", from);
-    (void)vfs->remove(vfs->context, from);
     (void)!worker_add(supervisor->deleter, empty_trash, supervisor); /* else one is queued */
     recent_logs_retire(child->status.name);
     log_child(LOG_INFO, "node.replica_deleted", child, "");
@@ -341,6 +340,9 @@ void supervisor_assign(struct supervisor *supervisor, const struct replica_spec 
             &supervisor->children,
             (struct child){.status = {.name = spec->name, .port_offset = spec->port_offset}});
         pthread_mutex_unlock(&supervisor->mutex);
+        char path[VFS_PATH_BYTES_MAX]; /* a disk of 0.4.0 has a settings file for each replica */
+        child_path(&supervisor->common, spec->name, ".conf", path);
+        (void)unlink(path);
     }
     struct child *child = find(supervisor, spec->name);
     if (child != NULL) {
@@ -395,17 +397,23 @@ void supervisor_reload(struct supervisor *supervisor)
     supervisor->must_reload = true;
 }
 
-void supervisor_yield_leadership(struct supervisor *supervisor)
+/* Any thread. */
+static void signal_replicas(struct supervisor *supervisor, int number)
 {
     pthread_mutex_lock(&supervisor->mutex);
     for (size_t i = 0; i < supervisor->children.count; i++) {
         const struct child *child = &supervisor->children.items[i];
         if (child->status.is_running && !is_hosted(child)) {
-            (void)kill(child->pid, SERVER_YIELD_SIGNAL);
+            (void)kill(child->pid, number);
         }
     }
     pthread_mutex_unlock(&supervisor->mutex);
-    host_process_signal(supervisor->host, SERVER_YIELD_SIGNAL);
+    host_process_signal(supervisor->host, number);
+}
+
+void supervisor_yield_leadership(struct supervisor *supervisor)
+{
+    signal_replicas(supervisor, SERVER_YIELD_SIGNAL);
 }
 
 uint64_t supervisor_disk_reserve(const struct supervisor *supervisor)
@@ -443,24 +451,14 @@ static void divide_memory(struct supervisor *supervisor)
 
 static void reload_children(struct supervisor *supervisor)
 {
-    supervisor->must_reload = false;
-    bool reloads_host = false;
     for (size_t i = 0; i < supervisor->children.count; i++) {
-        const struct child *child = &supervisor->children.items[i];
-        if (child->pid != 0 && child->stopped_ns == 0) {
-            /* On a full disk, the next call tries again. */
-            bool is_written = child_write_settings(&supervisor->common, child->status.name) == 0;
-            supervisor->must_reload |= !is_written;
-            if (is_written && is_hosted(child)) {
-                reloads_host = true;
-            } else if (is_written) {
-                (void)kill(child->pid, SIGHUP);
-            }
+        enum child_kind kind = child_kind_of(supervisor->children.items[i].status.name);
+        if (child_write_settings(&supervisor->common, kind) != 0) {
+            return; /* on a full disk, the next call tries again */
         }
     }
-    if (reloads_host) {
-        host_process_signal(supervisor->host, SIGHUP);
-    }
+    supervisor->must_reload = false;
+    signal_replicas(supervisor, SIGHUP);
 }
 
 /* A gateway starts once the node has joined a cluster, and so has its certificate. */

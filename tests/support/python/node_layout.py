@@ -124,7 +124,7 @@ class NodeLayout:
         for pid, words in self._children().items():
             configs = [Path(word.removeprefix("--config=")) for word in words if word.startswith("--config=")]
             name = configs[0].stem if configs else "replicas"
-            configs = configs or [path for path in self.replicas_dir.glob("*.conf") if group_of(path) != CONTROLLERS]
+            configs = configs or [self._settings_file(group_of(path)) for path in self.stored() if group_of(path) != CONTROLLERS]
             found[pid] = (name, sum(int(re.findall(r"^memory = (\d+)", path.read_text(), re.MULTILINE)[0]) for path in configs))
         return found | {self.process.pid: ("node", total_bytes - sum(size for _, size in found.values()))}
 
@@ -192,9 +192,12 @@ class NodeLayout:
         """Of the replicas that it has set aside after a recovery elsewhere."""
         return [group_of(path) for path in self.data.glob("superseded/*")]
 
+    def _settings_file(self, group: int) -> Path:
+        return self.replicas_dir / ("controller.conf" if group == CONTROLLERS else "data.conf")
+
     def replica_settings(self) -> dict[int, str]:
         """What the node has configured for each group's replica."""
-        return {group_of(path): path.read_text() for path in self.replicas_dir.glob("*.conf")}
+        return {group_of(path): self._settings_file(group_of(path)).read_text() for path in self.stored()}
 
     def gateway_settings(self) -> list[str]:
         """What the node has configured for the Redis gateway and for the etcd gateway."""
