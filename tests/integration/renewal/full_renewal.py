@@ -147,7 +147,7 @@ class Renewal(unittest.TestCase):
         self.cluster.ctl("cert", "revoke", str(old))
         self.cluster.ctl("user", "finish-rotation", "token")
         wait_for(lambda: json.loads(self.cluster.ctl("auth", "status", "--json"))["servers_behind"] == 0, "the revocation")
-        self.assert_working(libraries | others | scrapers, "after")
+        self.assert_working(scrapers | libraries | others, "after")  # first, before their connections count as idle
 
         self.cluster.ctl("cert", "rotate", "begin")
         for user in KINDS:
