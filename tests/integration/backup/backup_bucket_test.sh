@@ -22,7 +22,7 @@ endpoint=http://$(at 9)
 objects=$work/objects
 mkdir "$objects"
 
-start_server() {
+start_s3_server() {
     if [ "$server" = minio ]; then
         mkdir -p "$objects/bucket" # a folder at the top is a bucket
         MINIO_ROOT_USER=test-key MINIO_ROOT_PASSWORD=test-secret MINIO_BROWSER=off MINIO_UPDATE=off \
@@ -34,7 +34,7 @@ start_server() {
     disown
 }
 answers() { python3 -c 'import socket, sys; socket.create_connection(("127.0.0.1", int(sys.argv[1])), 1)' "${ports[9]}"; }
-start_server
+start_s3_server
 until_true 30 answers || fail "the server does not start: $(tail -3 "$work/s3.log")"
 
 start_cluster() { # NAME SHARDS PORT
