@@ -11,8 +11,8 @@
  *   (the program destroys its services, node_destroy, closes its state machine)
  *   server_main_close   destroys the server and rpc
  *
- * A replica in a host (host/hosted.h) does the same in a routine. The host provides the signals, the
- * log and the rpc, and calls the steps of server_main_run itself. */
+ * A replica in a host (host/hosted.h) does the same in a routine, which counts as its main thread. The
+ * host provides the signals, the log and the rpc, and calls the steps of server_main_run itself. */
 #ifndef RAFT_NODE_SERVER_MAIN_H
 #define RAFT_NODE_SERVER_MAIN_H
 
