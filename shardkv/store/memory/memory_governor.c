@@ -1,6 +1,7 @@
 /* See memory_governor.h. */
 #include "shardkv/store/memory/memory_governor.h"
 
+#include "base/assert.h"
 #include "base/clock.h"
 #include "base/containers/array.h"
 #include "base/limits/budget.h"
@@ -112,6 +113,7 @@ static void set_all_limits(const struct system_memory *system)
     size_t index = 0;
     LIST_FOREACH(governor, &process.governors, link)
     {
+        ASSERT(index < shares.count);
         set_limits_with_loan(governor, shares.items[index++].limit_bytes);
     }
     ARRAY_DEINIT(&shares);
