@@ -57,6 +57,24 @@ int thread_start_shared(pthread_t *thread, const char *name, void *(*run)(void *
     return error;
 }
 
+void thread_run_then_detach(const char *name, void *(*run)(void *context), void *context,
+                            uint64_t wait_ns)
+{
+    pthread_t thread;
+    if (thread_start_shared(&thread, name, run, context) != 0) {
+        (void)run(context);
+        return;
+    }
+    struct timespec now;
+    (void)clock_gettime(CLOCK_REALTIME, &now); /* the clock of pthread_timedjoin_np */
+    uint64_t offset_ns = (uint64_t)now.tv_nsec + wait_ns;
+    const struct timespec deadline = {now.tv_sec + (time_t)(offset_ns / NS_PER_S),
+                                      (long)(offset_ns % NS_PER_S)};
+    if (pthread_timedjoin_np(thread, NULL, &deadline) != 0) {
+        (void)pthread_detach(thread);
+    }
+}
+
 void thread_give_way(void)
 {
     id_t thread = (id_t)syscall(SYS_gettid);

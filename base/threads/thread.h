@@ -15,6 +15,11 @@ int thread_start(pthread_t *thread, const char *name, void *(*run)(void *context
 int thread_start_shared(pthread_t *thread, const char *name, void *(*run)(void *context),
                         void *context) MUST_USE;
 
+/* Calls `run` on a new thread without a scope, and waits for it. After `wait_ns` it returns, and the
+ * thread continues. If the system refuses a thread, the caller runs the function itself. */
+void thread_run_then_detach(const char *name, void *(*run)(void *context), void *context,
+                            uint64_t wait_ns);
+
 /* For threads whose work may wait for those that answer clients: from now on the calling one gets a tenth of a
  * processor that others want, too. It cannot be taken back. Without the right to, nothing changes. */
 void thread_give_way(void);

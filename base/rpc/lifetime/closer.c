@@ -3,6 +3,7 @@
 
 #include "base/assert.h"
 #include "base/containers/array.h"
+#include "base/rpc/lifetime/grpc_lifetime.h"
 #include "base/rpc/lifetime/handshakes.h"
 #include "base/rpc/rpc_internal.h"
 #include "base/threads/thread.h"
@@ -10,6 +11,7 @@
 /* gRPC has abandoned the attempt by then. */
 #define KEEP_NS_MAX     (RPC_HANDSHAKE_TLS_TIMEOUT_MS * NS_PER_MS)
 #define CHECK_NS        (20 * NS_PER_MS)
+#define DRAIN_CHECK_NS  (2 * NS_PER_MS)
 #define DESTROY_WAIT_NS (100 * NS_PER_MS)
 
 /* The handshake and the closer each set their flag before they read the other one. So either the
@@ -150,16 +152,36 @@ void rpc__closer_add(struct rpc__closer *closer, grpc_channel *channel,
     pthread_mutex_unlock(&closer->mutex);
 }
 
-void rpc__closer_destroy(struct rpc__closer *closer)
+static void closer_free(struct rpc__closer *closer)
 {
-    rpc_timer_destroy(closer->timer);
-    uint64_t now_ns = clock_now_ns(clock_system());
-    const uint64_t deadline_ns = now_ns + DESTROY_WAIT_NS;
-    while (destroy_finished(closer, now_ns < deadline_ns ? now_ns : UINT64_MAX)) {
-        thread_sleep_ns(NS_PER_MS);
-        now_ns = clock_now_ns(clock_system());
-    }
     ARRAY_DEINIT(&closer->kept);
     pthread_mutex_destroy(&closer->mutex);
     free(closer);
+}
+
+/* gRPC 1.51 reads sockets only while a thread waits on a queue, and those of the rpc may be gone. */
+static void *drain_main(void *context)
+{
+    struct rpc__closer *closer = context;
+    grpc_completion_queue *queue = grpc_completion_queue_create_for_next(NULL);
+    while (destroy_finished(closer, clock_now_ns(clock_system()))) {
+        (void)grpc_completion_queue_next(queue, gpr_time_from_nanos(DRAIN_CHECK_NS, GPR_TIMESPAN),
+                                         NULL);
+    }
+    grpc_completion_queue_destroy(queue);
+    closer_free(closer);
+    rpc__grpc_release();
+    return NULL;
+}
+
+void rpc__closer_destroy(struct rpc__closer *closer)
+{
+    rpc_timer_destroy(closer->timer);
+    if (!destroy_finished(closer, clock_now_ns(clock_system()))) {
+        closer_free(closer);
+        return;
+    }
+    int error = rpc__grpc_acquire();
+    ASSERT_CMP(error, ==, 0); /* the rpc has started gRPC in this process */
+    thread_run_then_detach("rpc-closer", drain_main, closer, DESTROY_WAIT_NS);
 }

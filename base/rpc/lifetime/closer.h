@@ -33,7 +33,8 @@ struct rpc__closer *rpc__closer_create(struct rpc *rpc); /* gives */
 /* takes `channel` and `attempts`, which is NULL without TLS. It does not wait. */
 void rpc__closer_add(struct rpc__closer *closer, grpc_channel *channel,
                      struct rpc__attempts *attempts);
-/* takes. Waits up to 100 ms for the remaining attempts, so the queues must still run. */
+/* takes. Waits up to 100 ms for the remaining attempts. A thread then waits for the rest, and keeps
+ * gRPC running until they have ended. */
 void rpc__closer_destroy(struct rpc__closer *closer);
 
 #endif

@@ -1,6 +1,7 @@
 /* See grpc_lifetime.h. */
 #include "base/rpc/lifetime/grpc_lifetime.h"
 
+#include "base/clock.h"
 #include "base/rpc/lifetime/grpc_globals.h"
 #include "base/threads/thread.h"
 
@@ -8,7 +9,6 @@
 #include <pthread.h>
 #include <stdatomic.h>
 #include <stdbool.h>
-#include <time.h>
 
 static pthread_mutex_t start_mutex = PTHREAD_MUTEX_INITIALIZER;
 static atomic_bool was_started;  /* by this process or an ancestor */
@@ -38,17 +38,7 @@ static void *shutdown_main(void *unused)
 /* After a large write, grpc_shutdown can block for ten seconds (seen with 1.62 and 1.65). */
 void rpc__grpc_release(void)
 {
-    pthread_t thread;
-    if (thread_start(&thread, "grpc_shutdown", shutdown_main, NULL) != 0) {
-        grpc_shutdown();
-        return;
-    }
-    struct timespec deadline;
-    (void)clock_gettime(CLOCK_REALTIME, &deadline); /* the clock of pthread_timedjoin_np */
-    deadline.tv_sec += 1;
-    if (pthread_timedjoin_np(thread, NULL, &deadline) != 0) {
-        (void)pthread_detach(thread);
-    }
+    thread_run_then_detach("grpc_shutdown", shutdown_main, NULL, NS_PER_S);
 }
 
 int rpc__grpc_acquire(void)

@@ -61,8 +61,15 @@ static SSL *accept_tls(int socket)
     return ssl;
 }
 
-static void check_late_settings(const struct rpc_tls *tls, bool fails_first)
+struct late_settings {
+    const struct rpc_tls *tls;
+    bool fails_first;
+    bool destroys_rpc; /* before the frame arrives */
+};
+
+static void check_late_settings(struct late_settings plan)
 {
+    const struct rpc_tls *tls = plan.tls;
     struct world world = {0};
     struct outcome outcome;
     struct rpc_channel *channel = NULL;
@@ -77,9 +84,15 @@ static void check_late_settings(const struct rpc_tls *tls, bool fails_first)
     int listener = socket_listen(address);
     size_t expected_count = count_files() + 1; /* the accepted socket */
 
-    assert_int_equal(rpc_channel_create(world.client_rpc, address, &channel), 0);
+    struct rpc *rpc = world.client_rpc;
+    if (plan.destroys_rpc) {
+        struct rpc_options options = rpc_options_default();
+        options.tls = tls;
+        assert_int_equal(rpc_create(&options, &rpc), 0);
+    }
+    assert_int_equal(rpc_channel_create(rpc, address, &channel), 0);
     call_start(channel, "/t.T/Echo", soon_ns(), &outcome);
-    if (fails_first) {
+    if (plan.fails_first) {
         close(accept(listener, NULL, NULL));
         gate_wait(&outcome.done, 1);
     }
@@ -90,7 +103,10 @@ static void check_late_settings(const struct rpc_tls *tls, bool fails_first)
 
     rpc_channel_destroy(channel);
     gate_wait(&outcome.done, 1);
-    assert_int_equal(outcome.error, fails_first ? ERR_UNAVAILABLE : ERR_CANCELED);
+    assert_int_equal(outcome.error, plan.fails_first ? ERR_UNAVAILABLE : ERR_CANCELED);
+    if (plan.destroys_rpc) {
+        rpc_destroy(rpc);
+    }
     call_pattern(world.channel, 1); /* the only queue has now released the first call */
     assert_int_equal(ssl != NULL ? SSL_write(ssl, settings_frame, sizeof(settings_frame))
                                  : write(socket, settings_frame, sizeof(settings_frame)),
@@ -107,19 +123,31 @@ static void check_late_settings(const struct rpc_tls *tls, bool fails_first)
 static void test_closer_plaintext_attempt_leaks_nothing(void **state)
 {
     (void)state;
-    check_late_settings(NULL, false);
+    check_late_settings((struct late_settings){});
 }
 
 static void test_closer_tls_attempt_leaks_nothing(void **state)
 {
     (void)state;
-    check_late_settings(&node, false);
+    check_late_settings((struct late_settings){.tls = &node});
 }
 
 static void test_closer_tls_attempt_after_a_failure_leaks_nothing(void **state)
 {
     (void)state;
-    check_late_settings(&node, true);
+    check_late_settings((struct late_settings){.tls = &node, .fails_first = true});
+}
+
+static void test_closer_plaintext_attempt_that_outlives_its_rpc_leaks_nothing(void **state)
+{
+    (void)state;
+    check_late_settings((struct late_settings){.destroys_rpc = true});
+}
+
+static void test_closer_tls_attempt_that_outlives_its_rpc_leaks_nothing(void **state)
+{
+    (void)state;
+    check_late_settings((struct late_settings){.tls = &node, .destroys_rpc = true});
 }
 
 int main(void)
@@ -128,6 +156,8 @@ int main(void)
         cmocka_unit_test(test_closer_plaintext_attempt_leaks_nothing),
         cmocka_unit_test(test_closer_tls_attempt_leaks_nothing),
         cmocka_unit_test(test_closer_tls_attempt_after_a_failure_leaks_nothing),
+        cmocka_unit_test(test_closer_plaintext_attempt_that_outlives_its_rpc_leaks_nothing),
+        cmocka_unit_test(test_closer_tls_attempt_that_outlives_its_rpc_leaks_nothing),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
