@@ -213,9 +213,9 @@ walk_test(Redis "^[A-Z]")
 
 # ---- Connection settings
 set(settings_test ${PYTHON3} ${here}/settings/test_settings.py)
-skv_test(settings.Library integration COMMAND ${settings_test} ${build} shardctl c)
+skv_test(settings.Library integration LABELS normal-priority COMMAND ${settings_test} ${build} shardctl c)
 skv_test(settings.Secrets integration COMMAND ${PYTHON3} ${here}/settings/test_secrets.py ${build})
-skv_test(settings.Languages full TIMEOUT 900 COMMAND ${settings_test} ${build} cpp python node go)
+skv_test(settings.Languages full TIMEOUT 900 LABELS normal-priority COMMAND ${settings_test} ${build} cpp python node go)
 
 # ---- The status page
 skv_test_program(web_host SOURCES web/web_host.c USES node-web)
@@ -301,6 +301,7 @@ skv_test(cluster.BackupBucketMinio full TIMEOUT 420 COMMAND ${here}/backup/backu
 # ---- The library in Python, C++ and the C examples
 set(library ${build}/lib/libshardkv.so)
 skv_test(python.Package integration COMMAND ${PYTHON3} ${here}/python/test_package.py ${bin} ${library})
+skv_test(python.Resources integration COMMAND ${PYTHON3} ${here}/python/test_resources.py ${bin} ${library})
 skv_test(python.Snapshots full COMMAND ${PYTHON3} ${here}/python/test_snapshots.py ${bin} ${library})
 set(python_environment SHARDKV_LIBRARY=${library} FORK_USER=${bin}/fork_user
     PYTHONPATH=${PROJECT_SOURCE_DIR}/client/python:${PROJECT_SOURCE_DIR}/tests/support/python)
@@ -311,8 +312,10 @@ skv_test(snapshot.Cluster integration ENV ${snapshot_environment}
     COMMAND ${PYTHON3} ${here}/snapshot/test_cluster.py ${bin} $<TARGET_FILE:cut_probe>)
 skv_test(snapshot.Keys integration ENV ${snapshot_environment} COMMAND ${PYTHON3} ${here}/snapshot/test_keys.py ${bin})
 set(interactive_txns ${PYTHON3} ${here}/transactions/test_interactive.py ${build})
-skv_test(transactions.Interactive integration ENV ${python_environment} COMMAND ${interactive_txns} Isolation Contention)
-skv_test(transactions.InteractiveStress full TIMEOUT 600 ENV ${python_environment} COMMAND ${interactive_txns} Stress)
+skv_test(transactions.Interactive integration LABELS normal-priority ENV ${python_environment}
+    COMMAND ${interactive_txns} Isolation Contention)
+skv_test(transactions.InteractiveStress full TIMEOUT 600 LABELS normal-priority ENV ${python_environment}
+    COMMAND ${interactive_txns} Stress)
 skv_test(transactions.Languages integration TIMEOUT 900 LABELS normal-priority
     COMMAND ${PYTHON3} ${here}/transactions/test_languages.py ${build} ${CMAKE_C_COMPILER})
 skv_test(cluster.StorageQuota integration ENV ${python_environment} COMMAND ${PYTHON3} ${here}/cluster/test_storage_quota.py ${bin})

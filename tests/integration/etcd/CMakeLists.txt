@@ -11,5 +11,7 @@ foreach(script ${scripts})
         COMMAND ${PYTHON3} ${script})
 endforeach()
 
+set_property(TEST etcd.full_keyspaces etcd.idle etcd.import_faults etcd.node etcd.nodes APPEND PROPERTY LABELS normal-priority)
+
 # Their leases or writes have deadlines, and their nodes keep the normal CPU priority.
 set_tests_properties(etcd.check_perf etcd.kubernetes etcd.kubernetes_routine etcd.patroni PROPERTIES RUN_SERIAL ON)

@@ -10,3 +10,5 @@ foreach(script ${scripts})
         ENV ${snapshot_environment} SHARDKV_BIN_DIR=${bin} PYTHONDONTWRITEBYTECODE=1
         COMMAND ${PYTHON3} ${script})
 endforeach()
+
+set_property(TEST ordered.growth ordered.statistics APPEND PROPERTY LABELS normal-priority)

@@ -20,7 +20,6 @@ import time
 import tracemalloc
 import unittest
 import warnings
-import weakref
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, NamedTuple
@@ -674,20 +673,6 @@ class Ends(unittest.TestCase):
             db.get("x")
         db.close()
 
-    def test_garbage_collection(self) -> None:
-        wait_until(lambda: threads_of_this_process() == 1, "no threads of others")
-        for make in (shardkv.connect, lambda: asyncio.run(open_async())):
-            db = make()
-            gone = weakref.ref(db)
-            self.assertGreater(threads_of_this_process(), 1)
-            with warnings.catch_warnings(record=True) as caught:
-                warnings.simplefilter("always")
-                del db
-            self.assertEqual([warning.category for warning in caught], [ResourceWarning])
-            caught.clear()  # the warning names the client
-            self.assertIsNone(gone())
-            wait_until(lambda: threads_of_this_process() == 1, "the library's threads have ended")
-
     def test_signal_ends_the_waiting(self) -> None:
         class Signal(BaseException):
             pass
@@ -789,25 +774,6 @@ with shardkv.connect() as db: print(len(db.get("forked").value))
 """)
         self.assertEqual((ended.stdout, ended.stderr), ("500\n", ""))
 
-    def test_nothing_stays_behind(self) -> None:
-        def use() -> None:
-            for _ in range(10):
-                with shardkv.connect() as db:
-                    db.put("leak", "x" * 10_000)
-                    db.get("leak")
-                    next(db.scan())
-
-        def held() -> tuple[int, int, int, int]:
-            gc.collect()
-            return len(gc.get_objects()), len(os.listdir("/proc/self/fd")), threads_of_this_process(), thread_states()
-
-        use()
-        before = held()
-        use()
-        after = held()
-        self.assertLess(after[0], before[0] + 50)
-        self.assertEqual(after[1:], before[1:])
-
 
 def until_error(db: shardkv.Client) -> Iterator[BaseException]:
     try:
@@ -816,27 +782,6 @@ def until_error(db: shardkv.Client) -> Iterator[BaseException]:
                 pass
     except shardkv.ShardkvError as error:
         yield error
-
-
-async def open_async() -> shardkv.AsyncClient:
-    return await shardkv.connect_async()
-
-
-def threads_of_this_process() -> int:
-    return len(os.listdir("/proc/self/task"))
-
-
-def thread_states() -> int:
-    """Those that Python keeps, also of threads that are not its own."""
-    python = ctypes.PyDLL(None)
-    for name in ("PyInterpreterState_Get", "PyInterpreterState_ThreadHead", "PyThreadState_Next"):
-        getattr(python, name).restype = ctypes.c_void_p
-    count = 0
-    state = python.PyInterpreterState_ThreadHead(ctypes.c_void_p(python.PyInterpreterState_Get()))
-    while state:
-        count += 1
-        state = python.PyThreadState_Next(ctypes.c_void_p(state))
-    return count
 
 
 class Example(unittest.TestCase):

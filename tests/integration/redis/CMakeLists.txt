@@ -12,3 +12,5 @@ foreach(script ${scripts})
             SHARDKV_REDIS_PROGRAM=${CMAKE_BINARY_DIR}/bin/shardkv-redis
         COMMAND ${PYTHON3} ${script})
 endforeach()
+
+set_property(TEST redis.applications APPEND PROPERTY LABELS normal-priority)
