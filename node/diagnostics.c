@@ -110,10 +110,11 @@ static int read_config(const struct agent *agent, const char *file, struct buf *
     char path[VFS_PATH_BYTES_MAX];
     struct buf text = {0};
     enum node_gateway_id gateway = node_gateway_of_file(file, ".conf");
-    const struct replica_name name = gateway < NODE_GATEWAY_COUNT
-                                         ? (struct replica_name){gateway, 0}
-                                         : (struct replica_name){strtoull(file, NULL, 10), 1};
-    child_settings_path(agent->dir, child_kind_of(name), path);
+    enum child_kind kind = strtoull(file, NULL, 10) == 0 ? CHILD_CONTROLLER : CHILD_SERVER;
+    if (gateway < NODE_GATEWAY_COUNT) {
+        kind = (enum child_kind)(CHILD_FIRST_GATEWAY + gateway);
+    }
+    child_settings_path(agent->dir, kind, path);
     int error = vfs_read_all(vfs_system(), path, CONFIG_BYTES_MAX, &text);
     buf_append(&text, "", 1);
     for (char *rest = (char *)text.data; error == 0 && rest != NULL;) {

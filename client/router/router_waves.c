@@ -23,6 +23,8 @@ enum {
     WAVE_COMMANDS_MIN = 16, /* with fewer, latency matters more */
     HOST_COMMANDS_MIN = 5,  /* for each destination, before the cluster has one wave */
 };
+/* How long a wave may last, as a multiple of the time to its first reply. */
+enum { HOST_FACTOR = 2, CLUSTER_FACTOR = 4 };
 #define LIMIT_MIN_NS         (5 * NS_PER_MS)
 #define LIMIT_MAX_NS         (50 * NS_PER_MS)
 #define LIMIT_PER_COMMAND_NS (300 * NS_PER_US)
@@ -130,14 +132,13 @@ static void join(const struct router *router, struct carrier *carrier, const str
     wave->end_ns = batch->sent_ns + limit_ns(wave);
 }
 
-static void leave(struct router *router, struct carrier *carrier, const struct batch *batch,
-                  uint64_t now_ns)
+static void leave(struct router *router, struct carrier *carrier, uint64_t factor,
+                  const struct batch *batch, uint64_t now_ns)
 {
     struct wave *wave = carrier != nullptr ? &carrier->waves[batch->kind] : nullptr;
     if (wave == nullptr || wave->number != batch->wave_number || wave->flying == 0) {
         return;
     }
-    uint64_t factor = carrier == &router->cluster_carrier ? 4 : 2;
     wave->end_ns = min_of(wave->end_ns, batch->sent_ns + (factor * (now_ns - batch->sent_ns)));
     if (--wave->flying == 0) {
         router__carrier_release(router, carrier);
@@ -168,6 +169,6 @@ void router__wave_join(struct router *router, struct batch *batch)
 
 void router__wave_leave(struct router *router, const struct batch *batch, uint64_t now_ns)
 {
-    leave(router, batch->is_in_host_wave ? batch->endpoint->carrier : nullptr, batch, now_ns);
-    leave(router, batch->is_in_cluster_wave ? &router->cluster_carrier : nullptr, batch, now_ns);
+    leave(router, batch->is_in_host_wave ? batch->endpoint->carrier : nullptr, HOST_FACTOR, batch, now_ns);
+    leave(router, batch->is_in_cluster_wave ? &router->cluster_carrier : nullptr, CLUSTER_FACTOR, batch, now_ns);
 }
