@@ -10,6 +10,7 @@
 
 enum {
     ROWS_INITIAL = 256,
+    SLOTS_MIN = 32,
     ROWS_KEPT_MAX = 16384, /* memory of a larger batch is given back when it is cleared */
 };
 
@@ -30,13 +31,17 @@ void overlay_clear(struct overlay *overlay)
     for (uint32_t i = 0; i < overlay->count; i++) {
         buf_deinit(&overlay->rows[i].owned);
     }
-    overlay->count = 0;
-    overlay->copied_bytes = 0;
     if (overlay->capacity > ROWS_KEPT_MAX) {
         release(overlay);
-    } else if (overlay->slot_count > 0) {
+    } else if (overlay->count > 0) {
         memset(overlay->slots, 0, overlay->slot_count * sizeof(*overlay->slots));
+        /* Or every small batch would clear the slots of the largest one so far. */
+        while (overlay->slot_count > SLOTS_MIN && overlay->slot_count > 8 * overlay->count) {
+            overlay->slot_count /= 2;
+        }
     }
+    overlay->count = 0;
+    overlay->copied_bytes = 0;
 }
 
 void overlay_deinit(struct overlay *overlay)
@@ -67,12 +72,15 @@ static uint32_t slot_of(const struct overlay *overlay, uint64_t hash, uint32_t s
 
 static void grow(struct overlay *overlay)
 {
-    uint32_t capacity = overlay->capacity == 0 ? ROWS_INITIAL : overlay->capacity * 2;
-    overlay->rows = mem_realloc(overlay->rows, capacity * sizeof(*overlay->rows));
-    overlay->capacity = capacity;
-    overlay->slot_count = capacity * 2;
-    free(overlay->slots);
-    overlay->slots = mem_calloc(overlay->slot_count, sizeof(*overlay->slots));
+    if (overlay->count == overlay->capacity) {
+        overlay->capacity = overlay->capacity == 0 ? ROWS_INITIAL : overlay->capacity * 2;
+        overlay->rows = mem_realloc(overlay->rows, overlay->capacity * sizeof(*overlay->rows));
+        overlay->slots =
+            mem_realloc(overlay->slots, (size_t)2 * overlay->capacity * sizeof(*overlay->slots));
+    }
+    overlay->slot_count = overlay->slot_count == 0 ? SLOTS_MIN : overlay->slot_count * 2;
+    ASSERT_CMP(overlay->slot_count, <=, 2 * overlay->capacity);
+    memset(overlay->slots, 0, overlay->slot_count * sizeof(*overlay->slots));
     for (uint32_t i = 0; i < overlay->count; i++) {
         const struct overlay_row *row = &overlay->rows[i];
         overlay->slots[slot_of(overlay, row->hash, row->shard, row->key)] = i + 1;
@@ -90,7 +98,7 @@ struct overlay_row *overlay_find(const struct overlay *overlay, uint32_t shard, 
 
 struct overlay_row *overlay_row_of(struct overlay *overlay, uint32_t shard, struct bytes key)
 {
-    if (overlay->count == overlay->capacity) {
+    if (2 * overlay->count == overlay->slot_count) {
         grow(overlay);
     }
     uint64_t hash = overlay_key_hash(shard, key);

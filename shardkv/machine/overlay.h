@@ -23,7 +23,7 @@ struct overlay {
     uint32_t count;
     uint32_t capacity;
     uint32_t *slots;     /* row index + 1, 0: free; open addressing */
-    uint32_t slot_count; /* a power of two, at least twice `capacity` */
+    uint32_t slot_count; /* in use: a power of two, from twice `count` to twice `capacity` */
     size_t copied_bytes; /* by appends since overlay_clear: at least what the rows own */
 };
 
