@@ -390,6 +390,7 @@ struct rpc__method {
     void *context;
     void *handle;                /* the core's, once registered */
     _Atomic uint32_t slot_count; /* posted ahead, in all queues */
+    _Atomic uint64_t called_ns;  /* last, while it could still gain slots */
     uint32_t stream_count;       /* the server's lock */
     struct budget streams;
     atomic_bool is_slow;         /* its last call was */

@@ -1,9 +1,9 @@
 /* The server: methods, slots, listening, and going down.
  *
  * Slots. For every method and queue some requests for "the next call" are posted ahead; each comes
- * back once, with a call or, at shutdown, without. A method has few until it is called, and then
- * two for each that was used, up to the option's number: Debian's gRPC looks through all that is
- * posted, one by one, whenever anything ends. `live` counts slots, calls and streams until their
+ * back once, with a call or, at shutdown, without. A method starts with one, and gains another
+ * for each call that closely follows the last, up to the option's number. Debian's gRPC searches all
+ * that a queue has posted, for all of a host's replicas, whenever anything ends. `live` counts slots, calls and streams until their
  * memory is freed, so `live == 0` after the core's own shutdown event means that no tag of this
  * server is out.
  *
@@ -25,13 +25,13 @@
 
 enum {
     SLOTS_MAX = 4096,
-    SLOTS_AT_REST = 2, /* of a method, in each queue */
     CALLS_MAX = 1000 * 1000,
     SPARE_BYTES = 2 * 1024 * 1024,
     HANDSHAKE_TIMEOUT_MS = 5000,
 };
 
 #define MIB (1024ull * 1024)
+#define BURST_GAP_NS (2 * NS_PER_MS)
 
 /* HTTP/2 lets a burst of unary calls use the streams' share too, and those must fit into memory. */
 static uint32_t default_connection_streams(void)
@@ -278,12 +278,9 @@ static void slot_post(struct rpc_server *server, struct rpc__method *method,
 
 static void slots_post(struct rpc_server *server, struct rpc__queue *queue)
 {
-    uint32_t at_rest = (uint32_t)min_of(server->options.slots_per_method, SLOTS_AT_REST);
     for (uint32_t m = 0; m < server->method_count; m++) {
-        atomic_fetch_add(&server->methods[m].slot_count, at_rest);
-        for (uint32_t i = 0; i < at_rest; i++) {
-            slot_post(server, &server->methods[m], queue);
-        }
+        atomic_fetch_add(&server->methods[m].slot_count, 1);
+        slot_post(server, &server->methods[m], queue);
     }
     for (uint32_t i = 0; i < RPC_UNKNOWN_SLOTS; i++) {
         rpc__unknown_post(server, queue);
@@ -308,7 +305,8 @@ void rpc__slot_renew(struct rpc_server *server, struct rpc__method *method,
     slots_post_to_new_queues(server);
     uint32_t slots_max = server->options.slots_per_method * server->posted_count;
     uint32_t count = atomic_load_explicit(&method->slot_count, memory_order_relaxed);
-    if (count < slots_max &&
+    uint64_t now_ns = clock_now_ns(clock_system());
+    if (count < slots_max && now_ns < atomic_exchange(&method->called_ns, now_ns) + BURST_GAP_NS &&
         atomic_compare_exchange_strong(&method->slot_count, &count, count + 1)) {
         slot_post(server, method, queue);
     }
