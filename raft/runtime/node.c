@@ -385,7 +385,7 @@ int node_create(const struct node_options *options, const struct state_machine *
     }
     node->dir = mem_strdup(options->dir);
     node->options.dir = NULL; /* borrowed, too */
-    node__publish(node);
+    node__publish(node, clock_now_ns(node->options.clock));
     *out = node;
     return 0;
 }
@@ -463,6 +463,16 @@ void node_status(struct node *node, struct node_status *out)
     pthread_mutex_lock(&node->lock);
     *out = node->published;
     pthread_mutex_unlock(&node->lock);
+}
+
+struct node_lineage node_lineage(struct node *node)
+{
+    const struct node_status *status = &node->published;
+    pthread_mutex_lock(&node->lock);
+    const struct node_lineage lineage = {status->foundation, status->raft.membership.former,
+                                         status->raft.membership.level};
+    pthread_mutex_unlock(&node->lock);
+    return lineage;
 }
 
 uint64_t node_log_time(struct node *node)

@@ -201,7 +201,7 @@ static bool is_changing_members(const struct raft_status *status)
     return membership->position.index > status->commit;
 }
 
-struct node_event *node__continuity_check(struct node *node)
+struct node_event *node__continuity_check(struct node *node, uint64_t now_ns)
 {
     const struct raft_status *status = replica_raft_status(node->replica);
     const struct continuity_state state = {
@@ -210,7 +210,7 @@ struct node_event *node__continuity_check(struct node *node)
         .has_one_voter = raft_membership_voter_count(&status->membership) == 1,
         .is_changing_members = is_changing_members(status),
         .ticket = tickets_current(&node->tickets),
-        .now_ns = clock_now_ns(node->options.clock),
+        .now_ns = now_ns,
     };
     enum continuity_action action = continuity_poll(&node->continuity, &state);
     if (action == CONTINUITY_NONE) {
@@ -236,9 +236,8 @@ struct node_event *node__continuity_check(struct node *node)
     return held;
 }
 
-void node__claims_verify(struct node *node)
+void node__claims_verify(struct node *node, uint64_t now_ns)
 {
-    uint64_t now_ns = clock_now_ns(node->options.clock);
     for (uint32_t i = node->withheld_count; i > 0; i--) {
         if (now_ns > node->withheld[i - 1].expires_ns) {
             drop_withheld(node, i - 1);
@@ -254,9 +253,8 @@ void node__claims_verify(struct node *node)
     }
 }
 
-void node__claims_describe(struct node *node, struct refused_claim *out)
+void node__claims_describe(struct node *node, uint64_t now_ns, struct refused_claim *out)
 {
-    uint64_t now_ns = clock_now_ns(node->options.clock);
     const struct claim *claim = claims_refused(&node->claims, now_ns);
     if (out->id != 0) {
         *out = (struct refused_claim){};

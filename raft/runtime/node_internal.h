@@ -144,7 +144,7 @@ struct node {
 /* node_threads.c */
 void node__run_round(void *context, struct scheduler_round *round);
 void node__submit(void *context, struct replica_job *job);
-void node__publish(struct node *node);
+void node__publish(struct node *node, uint64_t now_ns);
 /* What an event that nobody will look at any more carries is answered ERR_SHUTDOWN. takes */
 void node__event_refuse(struct node *node, struct node_event *event);
 
@@ -153,11 +153,11 @@ void node__event_refuse(struct node *node, struct node_event *event);
 bool node__frame_receive(struct node *node, struct node_event *event, uint64_t *from);
 void node__greet(struct node *node, uint64_t peer, enum frame_kind kind);
 /* Call it after a poll. Gives the held frames if they are to be received again, or NULL. */
-struct node_event *node__continuity_check(struct node *node);
+struct node_event *node__continuity_check(struct node *node, uint64_t now_ns);
 /* Greets the addresses of peers whose frames were refused, and drops old withheld frames. */
-void node__claims_verify(struct node *node);
+void node__claims_verify(struct node *node, uint64_t now_ns);
 /* Names a refused process for the operator; "" if there is none. */
-void node__claims_describe(struct node *node, struct refused_claim *out);
+void node__claims_describe(struct node *node, uint64_t now_ns, struct refused_claim *out);
 
 /* admin.c */
 int node__admin_add_methods(struct node *node, struct rpc_server *server) MUST_USE;

@@ -314,12 +314,12 @@ static bool go_on_stopping(struct node *node)
 
 /* ---- loop ------------------------------------------------------------------------------------ */
 
-void node__publish(struct node *node)
+void node__publish(struct node *node, uint64_t now_ns)
 {
     struct node_status *status = &node->published;
     pthread_mutex_lock(&node->lock);
     replica_status(node->replica, status);
-    node__claims_describe(node, &node->refused_claim);
+    node__claims_describe(node, now_ns, &node->refused_claim);
     pthread_mutex_unlock(&node->lock);
     atomic_store_explicit(&node->leader, status->role == NODE_LEADER, memory_order_release);
     atomic_store_explicit(&node->follower_exhausted, replica_follower_exhausted(node->replica),
@@ -348,11 +348,12 @@ static uint64_t sleep_until_ns(const struct node *node)
     return node->next_tick_ns + pass * node->options.tick_ns;
 }
 
-static void release_held_frames(struct node *node)
+/* Returns the time afterwards. */
+static uint64_t release_held_frames(struct node *node, uint64_t now_ns)
 {
-    struct node_event *event = node__continuity_check(node);
+    struct node_event *event = node__continuity_check(node, now_ns);
     if (event == NULL) {
-        return;
+        return now_ns;
     }
     while (event != NULL) {
         struct node_event *next = event->next;
@@ -360,6 +361,7 @@ static void release_held_frames(struct node *node)
         event = next;
     }
     replica_poll(node->replica);
+    return clock_now_ns(node->options.clock);
 }
 
 void node__run_round(void *context, struct scheduler_round *round)
@@ -393,11 +395,13 @@ void node__run_round(void *context, struct scheduler_round *round)
         take_request(node, node->items[i]);
     }
     round->has_ended = go_on_stopping(node);
+    /* Not earlier, because the frames above have stored their times of arrival. */
+    uint64_t now_ns = clock_now_ns(node->options.clock);
     if (!node->replica_stopped) {
         replica_poll(node->replica);
-        release_held_frames(node);
+        now_ns = release_held_frames(node, now_ns);
         rest_streams(node);
-        node__claims_verify(node);
+        node__claims_verify(node, now_ns);
         align_heartbeats(node);
     } else {
         node->next_tick_ns = UINT64_MAX;
@@ -405,7 +409,7 @@ void node__run_round(void *context, struct scheduler_round *round)
     node->submitted_end = NULL;
     describe_workers(node, round);
     round->due_ns = sleep_until_ns(node);
-    node__publish(node);
+    node__publish(node, now_ns);
     atomic_fetch_add_explicit(&node->rounds, 1, memory_order_relaxed);
     if (count == NODE_EVENTS_PER_ROUND) {
         scheduler_notify(node->member);

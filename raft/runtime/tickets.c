@@ -26,10 +26,7 @@ uint64_t tickets_next_serial(struct tickets *tickets)
 
 uint64_t tickets_current(struct tickets *tickets)
 {
-    pthread_mutex_lock(&tickets->lock);
-    uint64_t ticket = tickets->newest;
-    pthread_mutex_unlock(&tickets->lock);
-    return ticket;
+    return tickets->newest;
 }
 
 /* The entry of `peer`, or else the one that has been unused for longest. */

@@ -27,9 +27,9 @@ struct echoes {
 struct tickets {
     const struct clock *clock;
     uint64_t offset; /* of serial numbers from the clock */
+    _Atomic uint64_t newest; /* changes under lock */
     pthread_mutex_t lock;
     /* under lock */
-    uint64_t newest;
     struct peer_echoes {
         uint64_t id; /* 0: free */
         uint64_t noted_ns;

@@ -71,7 +71,7 @@ struct wal {
     struct wal_sharing sharing;
 
     pthread_mutex_t lock; /* everything below */
-    int failed;           /* the first final error; 0: none */
+    _Atomic int failed;   /* the first final error; 0: none. Reading it needs no lock. */
     struct wal_index index;
     /* By ascending, consecutive sequence; the last one is active. */
     ARRAY(struct wal_segment *) segments;

@@ -22,10 +22,7 @@ METRIC(wal_write_bytes, COUNTER, "bytes written to the log")
 
 int wal__failed(struct wal *wal)
 {
-    pthread_mutex_lock(&wal->lock);
-    bool failed = wal->failed != 0;
-    pthread_mutex_unlock(&wal->lock);
-    return failed ? ERR_IO : 0;
+    return wal->failed != 0 ? ERR_IO : 0;
 }
 
 int wal__fail(struct wal *wal, int error)

@@ -1,6 +1,7 @@
 /* See rules_exchange.h. */
 #include "server/auth/rules_exchange.h"
 
+#include "base/assert.h"
 #include "server/auth/auth_internal.h"
 
 enum { WIRE_VARINT = 0, WIRE_FIXED64 = 1, WIRE_SIZED = 2, WIRE_FIXED32 = 5, WIRE_TYPE_BITS = 3 };
@@ -15,6 +16,7 @@ enum {
     FIELD_VOUCHER = 72
 };
 enum {
+    SHORT_FIELD_BYTES_MAX = 127, /* its length takes one byte */
     PEERS_MAX = 2 * GROUP_REPLICAS_MAX,
     /* Larger rules are not repeated in every frame, but at this rate. */
     SMALL_RULES_BYTES = 16 * 1024,
@@ -47,25 +49,37 @@ struct fields {
     struct bytes voucher;
 };
 
-static void put_field(struct buf *message, uint64_t field, struct buf *value /* takes */)
+static void put_tag(struct buf *message, uint64_t field)
 {
     put_varint(message, field << WIRE_TYPE_BITS | WIRE_SIZED);
-    put_sized(message, buf_view(value));
-    buf_deinit(value);
+}
+
+/* For a value of at most SHORT_FIELD_BYTES_MAX, which the caller appends. Returns its offset. */
+static size_t begin_short_field(struct buf *message, uint64_t field)
+{
+    put_tag(message, field);
+    put_u8(message, 0);
+    return message->size;
+}
+
+static void end_short_field(struct buf *message, size_t offset)
+{
+    ASSERT_CMP(message->size - offset, <=, SHORT_FIELD_BYTES_MAX);
+    message->data[offset - 1] = (uint8_t)(message->size - offset);
 }
 
 static void put_stamp(struct buf *message, const struct rules_stamp *stamp)
 {
-    struct buf value = {0};
-    put_u8(&value, stamp->confirmed);
-    put_u8(&value, stamp->provisional);
-    put_u8(&value, stamp->enabled);
-    put_varint(&value, stamp->version);
-    put_u64(&value, stamp->foundation);
-    put_varint(&value, stamp->inherited_version);
-    put_u64(&value, stamp->secret_hash);
-    put_u8(&value, ROLES_READER_DELTAS);
-    put_field(message, FIELD_STAMP, &value);
+    size_t offset = begin_short_field(message, FIELD_STAMP);
+    put_u8(message, stamp->confirmed);
+    put_u8(message, stamp->provisional);
+    put_u8(message, stamp->enabled);
+    put_varint(message, stamp->version);
+    put_u64(message, stamp->foundation);
+    put_varint(message, stamp->inherited_version);
+    put_u64(message, stamp->secret_hash);
+    put_u8(message, ROLES_READER_DELTAS);
+    end_short_field(message, offset);
 }
 
 static bool get_stamp(struct bytes value, struct fields *fields)
@@ -154,9 +168,9 @@ void rules_exchange_send(struct rules_exchange *exchange, uint64_t peer_id, stru
     struct rules *rules = rules_ref(auth);
     const struct rules_stamp stamp = auth__stamp(rules);
     put_stamp(frame, &stamp);
-    struct buf voucher = {0};
-    vouchers_issue(auth->vouchers, &voucher);
-    put_field(frame, FIELD_VOUCHER, &voucher);
+    size_t offset = begin_short_field(frame, FIELD_VOUCHER);
+    vouchers_issue(auth->vouchers, frame);
+    end_short_field(frame, offset);
     bool is_v0_4 = peer->is_heard && peer->reader == ROLES_READER_V0_4;
     bool can_decode = !is_v0_4 || roles_fit_v0_4(&rules->roles);
     if (!peer->sends_no_stamps && can_decode && auth__needs(auth, &peer->stamp, &stamp) &&
@@ -172,7 +186,9 @@ void rules_exchange_send(struct rules_exchange *exchange, uint64_t peer_id, stru
             value.size <= SMALL_RULES_BYTES
                 ? 0
                 : clock_now_ns(auth->clock) + value.size * NS_PER_S / REPEAT_BYTES_PER_S;
-        put_field(frame, FIELD_RULES, &value);
+        put_tag(frame, FIELD_RULES);
+        put_sized(frame, buf_view(&value));
+        buf_deinit(&value);
     }
     rules_unref(rules);
 }
