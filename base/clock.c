@@ -10,7 +10,7 @@ static uint64_t clock_read_ns(clockid_t id)
 {
     struct timespec now;
     int failed = clock_gettime(id, &now);
-    ASSERT(failed == 0); /* both ids exist on every kernel we run on */
+    ASSERT(failed == 0); /* these IDs exist on every kernel we run on */
     return (uint64_t)now.tv_sec * NS_PER_S + (uint64_t)now.tv_nsec;
 }
 
@@ -36,4 +36,14 @@ uint64_t clock_asleep_ns(void)
 {
     uint64_t awake_ns = clock_read_ns(CLOCK_MONOTONIC); /* first: the difference is never below 0 */
     return clock_read_ns(CLOCK_BOOTTIME) - awake_ns;
+}
+
+uint64_t clock_thread_cpu_ns(void)
+{
+    return clock_read_ns(CLOCK_THREAD_CPUTIME_ID);
+}
+
+uint64_t clock_process_cpu_ns(void)
+{
+    return clock_read_ns(CLOCK_PROCESS_CPUTIME_ID);
 }

@@ -28,5 +28,8 @@ static inline uint64_t clock_wall_ns(const struct clock *clock)
 const struct clock *clock_system(void);
 /* How long this machine has been suspended since it started. monotonic_ns does not count that time. */
 uint64_t clock_asleep_ns(void);
+/* The CPU time that the calling thread, or the whole process, has used. Each is a system call. */
+uint64_t clock_thread_cpu_ns(void);
+uint64_t clock_process_cpu_ns(void);
 
 #endif

@@ -5,7 +5,8 @@
  * last trim. A burst between two checks reuses trimmed pages and leaves as much free as before, so
  * the same growth of the anonymous resident memory also counts. A trim blocks allocations for about
  * 0.1 ms per MiB. The step is therefore 1/32 of the resident memory, from 1 to 64 MiB. With a fixed
- * large step, a small process would keep its highest peak.
+ * large step, a small process would keep its highest peak. A check visits every free block, so an
+ * almost idle process with a fragmented heap checks less often.
  *
  * Cores. When a thousand clients start on the servers' own machine, their threads and the servers'
  * wait for the same cores, a replica hears its leader too late, and the group elects another. So a
@@ -19,6 +20,7 @@
  * estimates. On 2 cores, four RPC threads lower throughput by up to a quarter. */
 #include "server/server_limits.h"
 
+#include "base/clock.h"
 #include "base/threads/cpu_count.h"
 #include "base/interpose/server_accept.h"
 #include "base/interpose/server_reads.h"
@@ -51,6 +53,7 @@ enum {
      * raises it to 32 MiB after the first large free and a burst would stay in memory for ever. */
     MALLOC_MMAP_THRESHOLD_BYTES = 16 * 1024 * 1024,
     MALLOC_TRIM_THRESHOLD_BYTES = 32 * 1024 * 1024,
+    TRIM_CHECK_CPU_SHARE = 32, /* checks take 1/32 of the CPU time, unless the process grows */
     TRIM_STEP_SHARE = 32,
     TRIM_STEP_BYTES_MIN = 1024 * 1024,
     TRIM_STEP_BYTES_MAX = 64 * 1024 * 1024,
@@ -134,13 +137,22 @@ static size_t own_bytes(void)
 
 void server_limits_trim(void)
 {
+    static uint64_t due_cpu_ns;
+    static size_t checked_bytes;
     static size_t least_free_bytes;
     static size_t least_own_bytes = SIZE_MAX;
     if (port_gate_of_rpc() != NULL) {
         port_gate_sweep(port_gate_of_rpc());
     }
-    size_t free_bytes = mallinfo2().fordblks;
+    uint64_t used_ns = clock_process_cpu_ns();
     size_t now_bytes = own_bytes();
+    if (used_ns < due_cpu_ns && now_bytes < checked_bytes + TRIM_STEP_BYTES_MIN) {
+        return;
+    }
+    checked_bytes = now_bytes;
+    uint64_t begun_ns = clock_thread_cpu_ns();
+    size_t free_bytes = mallinfo2().fordblks;
+    due_cpu_ns = used_ns + (TRIM_CHECK_CPU_SHARE * (clock_thread_cpu_ns() - begun_ns));
     least_free_bytes = free_bytes < least_free_bytes ? free_bytes : least_free_bytes;
     least_own_bytes = now_bytes < least_own_bytes ? now_bytes : least_own_bytes;
     size_t step_bytes =
@@ -149,6 +161,6 @@ void server_limits_trim(void)
         (free_bytes >= step_bytes && now_bytes - least_own_bytes >= step_bytes)) {
         (void)malloc_trim(0);
         least_free_bytes = mallinfo2().fordblks; /* still counted, though no longer resident */
-        least_own_bytes = own_bytes();
+        least_own_bytes = checked_bytes = own_bytes();
     }
 }

@@ -5,8 +5,6 @@
  * Streams stay on their queue, which is why many of them add a queue before it is needed. */
 #include "base/rpc/rpc_internal.h"
 
-#include <time.h>
-
 enum { TURNS_PER_CHECK = 256, SATURATED_PERCENT = 85, STREAMS_PER_QUEUE = 128 };
 #define WINDOW_NS (250 * NS_PER_MS)
 
@@ -32,9 +30,7 @@ void rpc__queue_note_turn(struct rpc__queue *queue)
     if (elapsed_ns < WINDOW_NS) {
         return;
     }
-    struct timespec used = {};
-    (void)clock_gettime(CLOCK_THREAD_CPUTIME_ID, &used);
-    uint64_t cpu_ns = ((uint64_t)used.tv_sec * NS_PER_S) + (uint64_t)used.tv_nsec;
+    uint64_t cpu_ns = clock_thread_cpu_ns();
     if (cpu_ns - queue->window_cpu_ns >= elapsed_ns / 100 * SATURATED_PERCENT) {
         grow(queue->rpc, active_count);
     }

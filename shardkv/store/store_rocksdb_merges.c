@@ -18,7 +18,6 @@
 #include "shardkv/store/store_rocksdb_internal.h"
 
 #include <stdlib.h>
-#include <time.h>
 
 METRIC(store_merge_rests_count, COUNTER,
        "pauses of compactions in favor of client requests")
@@ -48,13 +47,6 @@ uint32_t store__merge_rests_times(uint64_t level0_tables)
     return behind < STEPS ? times[behind] : 0;
 }
 
-static uint64_t thread_cpu_ns(void)
-{
-    struct timespec time = {0};
-    (void)clock_gettime(CLOCK_THREAD_CPUTIME_ID, &time);
-    return (uint64_t)time.tv_sec * NS_PER_S + (uint64_t)time.tv_nsec;
-}
-
 void store__note_use(void *store)
 {
     struct store_rocksdb *db = store;
@@ -77,10 +69,10 @@ static void end_slice(struct merge *merge)
         merge->seek_count += SEEKS_PER_SLICE;
     } else if (times > 0 && now_ns < merge->used_until_ns && !store__others_are_behind(merge->db)) {
         metric_add(&store_merge_rests_count, 1);
-        thread_rest(times * (thread_cpu_ns() - merge->cpu_ns), REST_MAX_NS);
+        thread_rest(times * (clock_thread_cpu_ns() - merge->cpu_ns), REST_MAX_NS);
     }
     merge->bytes = 0;
-    merge->cpu_ns = thread_cpu_ns();
+    merge->cpu_ns = clock_thread_cpu_ns();
 }
 
 static unsigned char pass_row(void *context, int level, const char *key, size_t key_size,
@@ -112,7 +104,7 @@ static rocksdb_compactionfilter_t *begin_merge(void *db, rocksdb_compactionfilte
     const struct merge begun = {.db = db,
                                 .is_manual = is_manual,
                                 .is_tight = is_manual && store__pass_is_tight(db),
-                                .cpu_ns = thread_cpu_ns()};
+                                .cpu_ns = clock_thread_cpu_ns()};
     if (atomic_load(&begun.db->merge_rests_times) == 0 && !begun.is_tight) {
         return NULL;
     }

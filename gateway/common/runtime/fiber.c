@@ -111,9 +111,7 @@ static int64_t now_ns(void)
 /* It takes a system call, so only long computations use it. */
 static int64_t thread_cpu_ns(void)
 {
-    struct timespec now = {0};
-    (void)clock_gettime(CLOCK_THREAD_CPUTIME_ID, &now);
-    return now.tv_sec * (int64_t)NS_PER_S + now.tv_nsec;
+    return (int64_t)clock_thread_cpu_ns();
 }
 
 static void destroy(struct fiber *fiber)

@@ -18,7 +18,6 @@
 #include <stdatomic.h>
 #include <stdlib.h>
 #include <sys/queue.h>
-#include <time.h>
 
 #define TICK_NS (100 * NS_PER_MS)
 
@@ -163,22 +162,15 @@ static void rebalance(void)
     adjust();
 }
 
-static uint64_t process_cpu_ns(void)
-{
-    struct timespec used = {0};
-    (void)clock_gettime(CLOCK_PROCESS_CPUTIME_ID, &used);
-    return (uint64_t)used.tv_sec * NS_PER_S + (uint64_t)used.tv_nsec;
-}
-
 static void *run(void *unused)
 {
     uint64_t ticks = 1;
     uint64_t quiet_ticks = 0; /* for which the process has been idle */
     pthread_mutex_lock(&process.mutex);
     while (!LIST_EMPTY(&process.governors)) {
-        uint64_t cpu_ns = process_cpu_ns();
+        uint64_t cpu_ns = clock_process_cpu_ns();
         condition_wait_for(&process.emptied, &process.mutex, ticks * TICK_NS);
-        bool was_idle = process_cpu_ns() - cpu_ns < ticks * TICK_NS / IDLE_CPU_SHARE;
+        bool was_idle = clock_process_cpu_ns() - cpu_ns < ticks * TICK_NS / IDLE_CPU_SHARE;
         quiet_ticks = was_idle ? quiet_ticks + ticks : 0;
         process.tick_count += ticks;
         process.other_bytes -= process.other_bytes / PEAK_DECAY_TICKS * ticks;
