@@ -5,7 +5,7 @@
  *     node.json           this node's ID and address, its cluster, and the replicas that it stores
  *     tls/                ca.pem, node.pem and node.key, if the cluster has a built-in CA
  *     replicas/G-R/       the --data of replica R of group G; group 0 is the controllers
- *     replicas/G-R.conf   its --config, generated
+ *     replicas/KIND.conf  the --config of the data replicas, and of the controller; generated
  *     shared-log/         the data replicas' latest log writes (raft/wal/shared_log.h)
  *     host.lock           held by the process that uses it
  *     gateway.conf        the --config of the Redis gateway, generated
