@@ -10,7 +10,9 @@
 
 uint64_t node_foundation(struct node *node)
 {
-    return node_lineage(node).foundation;
+    struct node_status status;
+    node_status(node, &status);
+    return status.foundation;
 }
 
 int node_check_instance(struct node *node, uint64_t instance_id)
@@ -18,16 +20,19 @@ int node_check_instance(struct node *node, uint64_t instance_id)
     if (instance_id == 0) {
         return 0;
     }
-    const struct node_lineage own = node_lineage(node);
-    bool is_ancestor =
-        own.former != 0 && ((instance_id ^ own.former) & INSTANCE_ID_LINEAGE_MASK) == 0;
-    bool matches = own.foundation == 0 || instance_id == own.foundation || is_ancestor;
+    struct node_status status;
+    node_status(node, &status);
+    uint64_t former = status.raft.membership.former;
+    bool is_ancestor = former != 0 && ((instance_id ^ former) & INSTANCE_ID_LINEAGE_MASK) == 0;
+    bool matches = status.foundation == 0 || instance_id == status.foundation || is_ancestor;
     return matches ? 0 : ERR_WRONG_CLUSTER;
 }
 
 uint32_t node_members_level(struct node *node)
 {
-    return node_lineage(node).level;
+    struct node_status status;
+    node_status(node, &status);
+    return status.raft.membership.level;
 }
 
 void node_attention_text(const struct node_status *status, char *out, size_t size)

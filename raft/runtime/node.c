@@ -465,16 +465,6 @@ void node_status(struct node *node, struct node_status *out)
     pthread_mutex_unlock(&node->lock);
 }
 
-struct node_lineage node_lineage(struct node *node)
-{
-    const struct node_status *status = &node->published;
-    pthread_mutex_lock(&node->lock);
-    const struct node_lineage lineage = {status->foundation, status->raft.membership.former,
-                                         status->raft.membership.level};
-    pthread_mutex_unlock(&node->lock);
-    return lineage;
-}
-
 uint64_t node_log_time(struct node *node)
 {
     return replica_log_time(node->replica);

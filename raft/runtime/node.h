@@ -83,13 +83,6 @@ bool node_had_old_level(struct node *node);
 
 /* A copy of the newest published status; any thread, no waiting. */
 void node_status(struct node *node, struct node_status *out);
-/* The fields of that status that each request needs, without a copy of the rest. */
-struct node_lineage {
-    uint64_t foundation;
-    uint64_t former;
-    uint32_t level;
-};
-struct node_lineage node_lineage(struct node *node);
 bool node_is_leader(struct node *node);
 /* From whoever looks at the disk. Any thread. */
 void node_set_room(struct node *node, enum node_room room);

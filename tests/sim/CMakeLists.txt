@@ -22,7 +22,7 @@ foreach(function
         pthread_cond_signal pthread_cond_broadcast sem_wait routine_pool_slot
         node_create node_add_methods node_start node_stop node_destroy node_propose node_read node_transfer
         store_failure_stop node_change_member node_status node_is_leader node_stores_more node_space node_waits node_log_time node_joined_log_time node_fill_status
-        node_read_any node_read_small node_lineage
+        node_read_any node_read_small
         raft_core_read core__on_round core__on_snapshot session_check kv_machine_read kv__apply_block kv__apply_config
         kv__apply_chunk kv__apply_drop)
     target_link_options(sim_suite PRIVATE -Wl,--wrap=${function})

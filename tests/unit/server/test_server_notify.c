@@ -19,12 +19,6 @@ uint64_t node_rounds(struct node *node)
     return rounds;
 }
 
-struct node_lineage node_lineage(struct node *node)
-{
-    (void)node;
-    return (struct node_lineage){};
-}
-
 void node_status(struct node *node, struct node_status *out)
 {
     (void)node;

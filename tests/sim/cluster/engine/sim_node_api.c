@@ -223,14 +223,6 @@ void __wrap_node_status(struct node *node, struct node_status *out)
     *out = *published(node);
 }
 
-struct node_lineage __wrap_node_lineage(struct node *node);
-struct node_lineage __wrap_node_lineage(struct node *node)
-{
-    const struct node_status *status = published(node);
-    return (struct node_lineage){status->foundation, status->raft.membership.former,
-                                 status->raft.membership.level};
-}
-
 bool __wrap_node_is_leader(struct node *node);
 bool __wrap_node_is_leader(struct node *node)
 {
