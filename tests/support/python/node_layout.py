@@ -195,6 +195,10 @@ class NodeLayout:
     def _settings_file(self, group: int) -> Path:
         return self.replicas_dir / ("controller.conf" if group == CONTROLLERS else "data.conf")
 
+    def former_settings_files(self) -> list[Path]:
+        """Those of single replicas, which 0.4.0 writes."""
+        return list(self.replicas_dir.glob("*-*.conf"))
+
     def replica_settings(self) -> dict[int, str]:
         """What the node has configured for each group's replica."""
         return {group_of(path): self._settings_file(group_of(path)).read_text() for path in self.stored()}
