@@ -169,6 +169,8 @@ void router__wave_join(struct router *router, struct batch *batch)
 
 void router__wave_leave(struct router *router, const struct batch *batch, uint64_t now_ns)
 {
-    leave(router, batch->is_in_host_wave ? batch->endpoint->carrier : nullptr, HOST_FACTOR, batch, now_ns);
-    leave(router, batch->is_in_cluster_wave ? &router->cluster_carrier : nullptr, CLUSTER_FACTOR, batch, now_ns);
+    leave(router, batch->is_in_host_wave ? batch->endpoint->carrier : nullptr, HOST_FACTOR, batch,
+          now_ns);
+    leave(router, batch->is_in_cluster_wave ? &router->cluster_carrier : nullptr, CLUSTER_FACTOR,
+          batch, now_ns);
 }

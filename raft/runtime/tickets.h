@@ -26,7 +26,7 @@ struct echoes {
 
 struct tickets {
     const struct clock *clock;
-    uint64_t offset; /* of serial numbers from the clock */
+    uint64_t offset;         /* of serial numbers from the clock */
     _Atomic uint64_t newest; /* changes under lock */
     pthread_mutex_t lock;
     /* under lock */
