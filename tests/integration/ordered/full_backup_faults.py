@@ -1,5 +1,4 @@
 """Backups, loads, exports and jobs during constant splits and merges, and after a lost snapshot."""
-import glob
 import json
 import time
 import unittest
@@ -70,7 +69,8 @@ class Faults(BackupCase):
             self.assertGreater(int(self.json("get", "o/396", cluster=target)["version"]), 10**15)
         with TwoGroups(shards=2) as target:
             self.ctl("restore", self.saved, "--prefix=o/", cluster=target)
-            self.assertTrue(glob.glob(f"{target.work}/g*/state/*.sst"), "no rows were ingested")
+            self.assertTrue([path for server in target.data_servers() for path in server.data.glob("state/*.sst")],
+                            "no rows were ingested")
             self.ctl("restore", self.saved, "--prefix=p/0", "--skip-ordering", cluster=target)
             self.assertEqual(ordered.ranges(target, "p/"), [])
             self.ctl("restore", self.saved, cluster=target)
