@@ -3,9 +3,9 @@
  * Slots. For every method and queue some requests for "the next call" are posted ahead; each comes
  * back once, with a call or, at shutdown, without. A method starts with one, and gains another
  * for each call that closely follows the last, up to the option's number. Debian's gRPC searches all
- * that a queue has posted, for all of a host's replicas, whenever anything ends. `live` counts slots, calls and streams until their
- * memory is freed, so `live == 0` after the core's own shutdown event means that no tag of this
- * server is out.
+ * that a queue has posted, for all of a host's replicas, whenever anything ends. `live` counts
+ * slots, calls and streams until their memory is freed, so `live == 0` after the core's own shutdown
+ * event means that no tag of this server is out.
  *
  * Going down: stopping (what is accepted from now on is refused as surely not executed) -> the core
  * is told -> streams are ended after what they have queued -> grace -> the rest is cancelled ->
