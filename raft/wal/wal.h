@@ -70,7 +70,7 @@ struct wal_recovery {
  * ERR_CORRUPT: `why` then says which file, which offset and what to do, and nothing was changed.
  *
  * If the log depends on a shared log (shared_log.h), its records are replayed first. A shared log
- * that is missing, corrupt or another one is ERR_CORRUPT if the machine has restarted since. */
+ * that is missing, corrupt or another one is ERR_CORRUPT. */
 int wal_open(const struct vfs *vfs, const char *dir, const struct wal_options *options,
              const struct raft_membership *bootstrap, uint64_t tail_bytes_max, struct wal **out,
              struct wal_recovery *recovery, char *why, size_t why_size) MUST_USE;
@@ -99,7 +99,7 @@ int wal_mark(struct wal *wal) MUST_USE;
  * whenever wal_stats says spare_count < spare_segments. wal_write takes a ready spare, and makes a
  * file that grows when there is none. Thread-safe. An error (ERR_NO_SPACE above all) is not final:
  * the log itself is untouched.
- * Makes no files while recent syncs average more than 256 KiB. */
+ * Makes no files while its own recent syncs average more than 256 KiB, as they do if it shares most. */
 int wal_prepare_spares(struct wal *wal) MUST_USE;
 
 /* Forgets everything and starts after `position`, because a snapshot was installed; durable and
@@ -130,5 +130,6 @@ struct wal_stats {
     uint64_t inline_segment_count; /* segments that had to be made while a write waited */
 };
 void wal_stats(struct wal *wal, struct wal_stats *out); /* any thread */
+uint64_t wal_log_bytes(const struct wal *wal);          /* the same, without a lock */
 
 #endif

@@ -47,6 +47,7 @@ struct wal_spare {
 struct wal_sharing {
     struct shared_log *log; /* NULL: it has never been added to one */
     uint64_t token;
+    pthread_mutex_t lock; /* held to replace `file`, and while another thread uses it */
     struct shared_file *file;
     uint64_t sequence; /* of that file's segment; 0: none */
     /* Empty, or space for a header and copies of groups after durable_to. It may lack some. */
@@ -66,17 +67,19 @@ struct wal {
     struct raft_hard_state hard_state;
     struct raft_membership membership; /* in force at base */
     uint64_t durable_to;               /* in the active segment */
+    uint64_t unsynced_bytes;           /* written since the log last synced itself */
     bool mark_owed;                    /* synced since the newest mark */
     struct buf staging;
     struct wal_sharing sharing;
 
     pthread_mutex_t lock; /* everything below */
     _Atomic int failed;   /* the first final error; 0: none. Reading it needs no lock. */
+    _Atomic uint64_t log_bytes; /* of `segments`. Reading it needs no lock. */
     struct wal_index index;
     /* By ascending, consecutive sequence; the last one is active. */
     ARRAY(struct wal_segment *) segments;
     ARRAY(struct wal_segment *) retired; /* not part of the log any more, still held by a reader */
-    uint64_t sync_bytes_mean; /* moving average */
+    uint64_t sync_bytes_mean; /* moving average of its own syncs */
     struct wal_spare spares[WAL_SPARES_MAX];
     uint32_t spare_count;
     uint32_t spares_in_making;

@@ -120,6 +120,7 @@ static int wal_opening_fresh_check(struct wal_opening *opening)
                 wal__segment_begins(segment) && (!check.valid || wal_group_is_mark(&check.header));
             opening->dropped = wal__active(opening->wal);
             opening->wal->segments.count = 0;
+            opening->wal->log_bytes = 0;
         }
     }
     return never_finished || MUTANT(wal_missing_base_ignored)
@@ -192,6 +193,7 @@ static struct wal *wal_create(const struct vfs *vfs, const char *dir,
     wal->next_spare_number = 1;
     rng_init(&wal->rng, options->seed != 0 ? options->seed : rng_seed_from_system());
     pthread_mutex_init(&wal->lock, NULL);
+    pthread_mutex_init(&wal->sharing.lock, NULL);
     return wal;
 }
 
@@ -215,6 +217,7 @@ void wal_close(struct wal *wal)
     wal_index_deinit(&wal->index);
     buf_deinit(&wal->staging);
     pthread_mutex_destroy(&wal->lock);
+    pthread_mutex_destroy(&wal->sharing.lock);
     ARRAY_DEINIT(&wal->segments);
     ARRAY_DEINIT(&wal->retired);
     free(wal->dir);
@@ -279,18 +282,13 @@ static int wal_opening_run(struct wal_opening *opening, const struct raft_member
     struct wal *wal = opening->wal;
     struct wal_base base;
     bool found = false;
-    bool has_marker;
-    int error =
-        shared_log__replay_one(wal->vfs, wal->dir, &has_marker, opening->why, opening->why_size);
+    int error = shared_log__replay_one(wal->vfs, wal->dir, opening->why, opening->why_size);
     if (error == 0) {
         error = wal_opening_read(opening, tail_bytes_max, &base, &found);
     }
     if (error == 0) {
         error = found ? wal__opening_settle(opening, base.first_sequence)
                       : wal_opening_fresh(opening, bootstrap);
-    }
-    if (error == 0 && has_marker) {
-        error = shared_log__remove_marker(wal->vfs, wal->dir);
     }
     return error == 0 ? wal_opening_tell(opening, !found, recovery) : error;
 }

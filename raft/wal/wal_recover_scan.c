@@ -94,6 +94,7 @@ static int wal_opening_unfinished_reset(struct wal_opening *opening)
         return wal__refuse(opening, ERR_CORRUPT, WAL_BASE_NAME, 0,
                            "the file is older than the segments beside it");
     }
+    wal->log_bytes -= wal__active(wal)->header.file_bytes;
     wal->segments.count--;
     opening->dropped = segment;
     return 0;

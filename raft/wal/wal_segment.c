@@ -69,6 +69,7 @@ void wal__segments_push(struct wal *wal, struct wal_segment *segment)
         ASSERT_CMP(wal__active(wal)->header.sequence + 1, ==, segment->header.sequence);
     }
     ARRAY_PUSH(&wal->segments, segment);
+    wal->log_bytes += segment->header.file_bytes;
 }
 
 void wal__segment_destroy(struct wal *wal, struct wal_segment *segment)
@@ -325,6 +326,7 @@ int wal__segments_retire(struct wal *wal, uint64_t sequence)
     size_t count = 0;
     while (count < wal->segments.count && wal->segments.items[count]->header.sequence < sequence) {
         ARRAY_PUSH(&wal->retired, wal->segments.items[count]);
+        wal->log_bytes -= wal->segments.items[count]->header.file_bytes;
         count++;
     }
     wal->segments.count -= count;

@@ -4,7 +4,7 @@
  * Invariants, between calls:
  *   1. WAL_SEGMENT_DATA_AT <= durable_to <= active.end <= active.file_bytes - WAL_TAIL_BYTES;
  *   2. every segment but the active one is synced up to its end;
- *   3. the bytes at active.end are a mark or zeroes;
+ *   3. the bytes at active.end are a mark or zeroes, once deferred writes are flushed;
  *   4. `failed` is never cleared. */
 #include "raft/wal/shared_internal.h"
 
@@ -73,12 +73,22 @@ static uint64_t wal_writer_at(const struct wal_group_writer *writer)
     return writer->staged_at + writer->wal->staging.size;
 }
 
+static int wal_writer_put(const struct wal_group_writer *writer, struct bytes bytes)
+{
+    struct wal *wal = writer->wal;
+    if (!writer->flushed && wal->sharing.sequence == wal__active(wal)->header.sequence) {
+        return shared_file_write(wal->sharing.file, writer->staged_at, bytes);
+    }
+    int error = shared_log__flush(wal);
+    return error != 0 ? error
+                      : wal->vfs->write_at(wal->vfs->context, writer->file, writer->staged_at, bytes);
+}
+
 static void wal_writer_flush(struct wal_group_writer *writer)
 {
     struct buf *staging = &writer->wal->staging;
     if (writer->error == 0 && staging->size > 0) {
-        writer->error = writer->wal->vfs->write_at(writer->wal->vfs->context, writer->file,
-                                                   writer->staged_at, buf_view(staging));
+        writer->error = wal_writer_put(writer, buf_view(staging));
         metric_add(&wal_write_bytes, staging->size);
     }
     writer->staged_at += staging->size;
@@ -263,9 +273,7 @@ static int wal_append_validate(const struct wal *wal, const struct wal_append *a
 void wal__advance_durable(struct wal *wal)
 {
     uint64_t end = wal__active(wal)->end;
-    pthread_mutex_lock(&wal->lock);
-    wal->sync_bytes_mean = (7 * wal->sync_bytes_mean + end - wal->durable_to) / 8;
-    pthread_mutex_unlock(&wal->lock);
+    wal->unsynced_bytes += end - wal->durable_to;
     wal->durable_to = end;
     buf_clear(&wal->sharing.record);
 }
@@ -273,7 +281,11 @@ void wal__advance_durable(struct wal *wal)
 static int wal_active_sync(struct wal *wal)
 {
     const struct wal_segment *active = wal__active(wal);
-    int error = MUTANT(wal_append_not_synced) ? 0 : wal->vfs->sync(wal->vfs->context, active->file);
+    int error = MUTANT(shared_sync_not_flushed) ? 0 : shared_log__flush(wal);
+    if (error != 0) {
+        return error;
+    }
+    error = MUTANT(wal_append_not_synced) ? 0 : wal->vfs->sync(wal->vfs->context, active->file);
     if (error != 0 && wal->sharing.owes_sync) {
         shared_log__sync_failed(wal);
     }
@@ -286,7 +298,9 @@ static int wal_active_sync(struct wal *wal)
     wal__advance_durable(wal);
     pthread_mutex_lock(&wal->lock);
     wal->sync_count++;
+    wal->sync_bytes_mean = (7 * wal->sync_bytes_mean + wal->unsynced_bytes) / 8;
     pthread_mutex_unlock(&wal->lock);
+    wal->unsynced_bytes = 0;
     return 0;
 }
 
@@ -518,11 +532,14 @@ void wal_stats(struct wal *wal, struct wal_stats *out)
     out->base = wal->index.base;
     out->last = wal->index.last;
     out->segment_count = (uint32_t)wal->segments.count;
-    for (size_t i = 0; i < wal->segments.count; i++) {
-        out->log_bytes += wal->segments.items[i]->header.file_bytes;
-    }
+    out->log_bytes = wal->log_bytes;
     out->sync_count = wal->sync_count;
     out->spare_count = wal->spare_count;
     out->inline_segment_count = wal->inline_segment_count;
     pthread_mutex_unlock(&wal->lock);
+}
+
+uint64_t wal_log_bytes(const struct wal *wal)
+{
+    return wal->log_bytes;
 }

@@ -78,7 +78,8 @@ class Host(NodesTest):
                 machine.signal_replica(1, signal.SIGSTOP)
             for machine in machines:
                 machine.kill()
-            self.assertTrue(any(path.read_bytes() != content for path, content in before.items()))
+            self.assertTrue(any(rows["row/39"].encode() in path.read_bytes()
+                                for machine in machines for path in machine.shared_log_dir.glob("*.wal")))
             for path, content in before.items():
                 path.write_bytes(content)
             for machine in machines:
