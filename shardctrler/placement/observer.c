@@ -3,6 +3,7 @@
 
 #include "base/clock.h"
 #include "base/log.h"
+#include "base/min_max.h"
 #include "proto/methods.h"
 
 #include <inttypes.h>
@@ -17,7 +18,7 @@
 #define SAME_SIZES_NS (60 * NS_PER_S) /* compactions change the estimates without a log entry */
 #define CALL_NS       (3 * NS_PER_S)
 #define AFTER_FAIL_NS (500 * NS_PER_MS) /* a transfer that fails holds up writes */
-enum { STEP_QUICK_MS = 2000 };
+enum { STEP_QUICK_MS = 2000, SIZED_GROUPS = 3 /* in each SIZES_NS */ };
 
 /* ---- what is watched ---- */
 
@@ -185,13 +186,17 @@ static bool is_quiet(const struct watched_group *group, const struct watched_rep
     return false;
 }
 
-/* The leader reads many rows to count them, so it is rarely asked while its state is unchanged. */
-static bool needs_sizes(const struct watched_group *group, const struct watched_replica *leader,
-                        uint64_t now_ns)
+/* The leader reads many rows to count them. So it is rarely asked while its state is unchanged, and
+ * less often in a cluster with many groups. */
+static bool needs_sizes(const struct observer *observer, const struct watched_group *group,
+                        const struct watched_replica *leader, uint64_t now_ns)
 {
+    uint64_t share_ns = (observer->groups.count - 1) * SIZES_NS / SIZED_GROUPS;
+    uint64_t interval_ns = min_of(max_of(share_ns, SIZES_NS), SAME_SIZES_NS / 2);
     const struct msg_status_response *status = leader->poll.status;
     bool is_unchanged = status != NULL && status->applied == group->sizes_index;
-    return group->id != 0 && now_ns - group->sizes_ns >= (is_unchanged ? SAME_SIZES_NS : SIZES_NS);
+    return group->id != 0 &&
+           now_ns - group->sizes_ns >= (is_unchanged ? SAME_SIZES_NS : interval_ns);
 }
 
 static void poll_group(struct observer *observer, struct watched_group *group, uint64_t now_ns)
@@ -205,7 +210,7 @@ static void poll_group(struct observer *observer, struct watched_group *group, u
         if (replica->poll.call != NULL || !is_due) {
             continue;
         }
-        bool sizes = is_leader && needs_sizes(group, replica, now_ns);
+        bool sizes = is_leader && needs_sizes(observer, group, replica, now_ns);
         const struct msg_status_request request = {.cluster_id = observer->cluster_id,
                                                    .without_sizes = !sizes,
                                                    .with_ranges = true,
