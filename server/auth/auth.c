@@ -179,7 +179,7 @@ void auth_identity_init(struct auth_identity *identity, struct auth *auth,
         /* Quotas and the audit log need the name even while authorization is off. */
         named = !who.bad_token && who.certificate_fault == NULL &&
                 (who.user != NULL || rules->roles.enabled || auth->audit_always) &&
-                certificate_cache_parse(auth->certificates, caller->certificate, &certificate);
+                certificate_cache_parse(caller->certificate, &certificate);
         if (named && who.user != NULL) {
             memcpy(identity->user, who.name, sizeof(identity->user));
         }
@@ -881,7 +881,6 @@ int auth_create(const struct auth_options *options, struct auth **out, char *why
     auth->uses_tls = options->uses_tls;
     auth->is_controller = options->is_controller;
     auth->group_id = options->group_id;
-    auth->certificates = certificate_cache_create();
     auth->guard.accepts_server = guard_accepts_server;
     auth->audit_always = options->audit_log != NULL;
     auth->audit_writes = options->audit_writes;
@@ -921,7 +920,6 @@ void auth_destroy(struct auth *auth)
         servers_deinit(&auth->known[i]);
     }
     servers_deinit(&auth->former_members);
-    certificate_cache_destroy(auth->certificates);
     vouchers_destroy(auth->vouchers);
     audit_close(auth->audit);
     pthread_mutex_destroy(&auth->save_mutex);

@@ -56,7 +56,6 @@ struct auth {
     char *trusted_names; /* see auth_trust_only; NULL: not given */
     uint64_t group_id;
     enum rules_file_state loaded;
-    struct certificate_cache *certificates;
     struct vouchers *vouchers;
     _Atomic uint64_t next_expiry_ms; /* the earliest among the credentials checked lately */
     _Atomic uint64_t saved_version;

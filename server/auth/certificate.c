@@ -61,50 +61,29 @@ struct entry {
     struct certificate certificate;
 };
 
-struct certificate_cache {
-    pthread_mutex_t mutex;
-    struct entry sets[CACHE_SETS][CACHE_WAYS]; /* each set has its newest entry first */
-};
+static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER;
+static struct entry sets[CACHE_SETS][CACHE_WAYS]; /* each set has its newest entry first */
 
-struct certificate_cache *certificate_cache_create(void)
-{
-    struct certificate_cache *cache = mem_calloc(1, sizeof(*cache));
-    pthread_mutex_init(&cache->mutex, NULL);
-    return cache;
-}
-
-void certificate_cache_destroy(struct certificate_cache *cache)
-{
-    for (size_t set = 0; set < CACHE_SETS; set++) {
-        for (size_t way = 0; way < CACHE_WAYS; way++) {
-            free(cache->sets[set][way].pem);
-        }
-    }
-    pthread_mutex_destroy(&cache->mutex);
-    free(cache);
-}
-
-bool certificate_cache_parse(struct certificate_cache *cache, const char *pem,
-                             struct certificate *out)
+bool certificate_cache_parse(const char *pem, struct certificate *out)
 {
     struct bytes text = bytes_of_string(pem);
-    struct entry *set = cache->sets[crc32c_extend(0, text.data, text.size) % CACHE_SETS];
-    pthread_mutex_lock(&cache->mutex);
+    struct entry *set = sets[crc32c_extend(0, text.data, text.size) % CACHE_SETS];
+    pthread_mutex_lock(&mutex);
     for (size_t way = 0; way < CACHE_WAYS; way++) {
         if (set[way].pem != NULL && strcmp(set[way].pem, pem) == 0) {
             *out = set[way].certificate;
-            pthread_mutex_unlock(&cache->mutex);
+            pthread_mutex_unlock(&mutex);
             return true;
         }
     }
-    pthread_mutex_unlock(&cache->mutex);
+    pthread_mutex_unlock(&mutex);
     if (!certificate_parse(text, out)) {
         return false;
     }
-    pthread_mutex_lock(&cache->mutex);
+    pthread_mutex_lock(&mutex);
     free(set[CACHE_WAYS - 1].pem);
     memmove(&set[1], &set[0], (CACHE_WAYS - 1) * sizeof(*set));
     set[0] = (struct entry){.pem = mem_strdup(pem), .certificate = *out};
-    pthread_mutex_unlock(&cache->mutex);
+    pthread_mutex_unlock(&mutex);
     return true;
 }

@@ -15,11 +15,7 @@ bool certificate_parse(struct bytes pem, struct certificate *out);
 /* The same from a file. ERR_INVALID: it contains no certificate. */
 int certificate_read(const char *path, struct certificate *out) MUST_USE;
 
-/* Parsing costs more than a call, so servers keep the results. */
-struct certificate_cache;
-struct certificate_cache *certificate_cache_create(void); /* gives */
-void certificate_cache_destroy(struct certificate_cache *cache);
-bool certificate_cache_parse(struct certificate_cache *cache, const char *pem,
-                             struct certificate *out);
+/* The same, with one cache for the process, because parsing costs more than a call. */
+bool certificate_cache_parse(const char *pem, struct certificate *out);
 
 #endif

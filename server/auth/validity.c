@@ -86,7 +86,7 @@ const char *auth__certificate_fault(const struct rules *rules, const struct rpc_
     if (!has_certificate(caller)) {
         return NULL;
     }
-    if (!certificate_cache_parse(rules->auth->certificates, caller->certificate, &certificate)) {
+    if (!certificate_cache_parse(caller->certificate, &certificate)) {
         return "is unreadable";
     }
     uint64_t expires_ms = certificate.expires_ms;
@@ -174,7 +174,7 @@ static int review_stream(void *context, const char *method, const struct rpc_cal
     }
     int error = auth->guard.admit(auth, method, caller, BYTES_EMPTY, NULL, text);
     if (error == 0 && has_certificate(caller) &&
-        certificate_cache_parse(auth->certificates, caller->certificate, &certificate) &&
+        certificate_cache_parse(caller->certificate, &certificate) &&
         certificate.expires_ms > review->since_ms + RECONNECT_AHEAD_MS &&
         certificate.expires_ms <= review->until_ms + RECONNECT_AHEAD_MS) {
         return ERR_CANCELED;
