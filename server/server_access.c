@@ -25,7 +25,7 @@ static void frame_sending(void *context, uint64_t peer, struct buf *frame)
     rules_exchange_send(access->exchange, peer, frame);
 }
 
-static bool frame_received(void *context, struct bytes frame)
+static bool frame_received(void *context, const struct msg_frame *frame, struct bytes)
 {
     struct server_access *access = context;
     if (access->instance_id == 0) {

@@ -203,7 +203,7 @@ static void flags_fill(struct server_settings *s, struct flag_file *config,
          "size limit of the queue of commands and Raft messages; when it is full, commands fail as "
          "busy"},
         {"log-cache-size", FLAG_BYTES, &s->log_cache_bytes, mib, 16384 * mib, false, NULL, "SIZE",
-         "memory for caching recent Raft log entries"},
+         "memory for Raft log entries that a follower still needs"},
         {"flush-log-size", FLAG_BYTES, &s->flush_log_bytes, 0, 1024 * 1024 * mib, false, NULL,
          "SIZE",
          "flush the state and compact the Raft log when the log reaches this size; 0: 64MiB, or "

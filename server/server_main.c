@@ -217,6 +217,7 @@ static void node_options_fill(struct server *server, uint64_t group_id)
     server->node.seed = rng_seed_from_system();
     if (server->hosted != NULL) {
         server->node.shared_log = hosted_resources(server->hosted)->shared_log;
+        server->node.confirm_board = hosted_resources(server->hosted)->confirm_board;
     }
 }
 

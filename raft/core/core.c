@@ -11,6 +11,7 @@
  * what truncation left of it. */
 #include "raft/core/core_internal.h"
 
+#include "base/min_max.h"
 #include "base/mutant.h"
 #include <stdlib.h>
 #include <string.h>
@@ -251,7 +252,19 @@ void raft_core_accept(struct raft_core *core)
 
 /* --- completions --- */
 
-/* What is applied goes first. But a store may be slower than the log for as long as it likes, so
+/* The last entry that no follower needs from this replica. */
+static uint64_t replicated_index(const struct raft_core *core)
+{
+    uint64_t index = UINT64_MAX;
+    for (size_t i = 0; i < core->progress_count; i++) {
+        const struct core_progress *progress = &core->progress[i];
+        index = progress->id != core->options.id ? min_of(index, progress->match) : index;
+    }
+    return index;
+}
+
+/* Entries that nothing waits for go first, while their memory is still in the processor's cache.
+ * Then go the other applied ones. A store may be slower than the log for as long as it likes, so
  * what waits for it is bounded too, and its owner reads it back from the disk. */
 void core__evict(struct raft_core *core)
 {
@@ -259,6 +272,7 @@ void core__evict(struct raft_core *core)
     uint64_t applied = core->applied < durable ? core->applied : durable;
     uint64_t committed = core->commit < durable ? core->commit : durable;
     uint64_t bytes_max = core->options.cache_bytes_max;
+    core__log_evict(&core->log, min_of(applied, replicated_index(core)), CORE_IDLE_CACHE_BYTES);
     core__log_evict(&core->log, applied, bytes_max);
     core__log_evict(&core->log, committed, bytes_max * CORE_UNAPPLIED_CACHES);
 }
@@ -583,6 +597,11 @@ size_t raft_core_entries(const struct raft_core *core, uint64_t from, uint64_t b
                          const struct raft_entry **entries)
 {
     return core__log_slice(&core->log, from, bytes_max, SIZE_MAX, entries);
+}
+
+uint64_t raft_core_term(const struct raft_core *core)
+{
+    return core->term;
 }
 
 uint64_t raft_core_term_at(const struct raft_core *core, uint64_t index)

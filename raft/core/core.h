@@ -191,6 +191,10 @@ int raft_core_read(struct raft_core *core, uint64_t context) MUST_USE;
  * Like an echo, the request shows that its sender was in this term after its reads began. With three
  * voters, the sender and the leader are a quorum. The index is valid only for that request. */
 uint64_t raft_core_read_for(const struct raft_core *core, const struct raft_message *request);
+/* In place of the reply to a heartbeat with `only_confirms`. The owner must know that the receiver was
+ * in the heartbeat's term after all reads of its round had arrived. Not with lease_reads. */
+void raft_core_confirm_heartbeat(struct raft_core *core, const struct raft_message *heartbeat);
+uint64_t raft_core_term(const struct raft_core *core);
 /* `peer` serves follower reads, which wait for its entries. For an election timeout, a leader defers
  * none of them. */
 void raft_core_peer_reads(struct raft_core *core, uint64_t peer);

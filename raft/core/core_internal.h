@@ -39,6 +39,7 @@ enum {
     CORE_STANDBY_ENTRIES_MAX = 128,/* deferred for one follower */
     CORE_ELECTION_TICKS_MAX = 10000,
     CORE_UNAPPLIED_CACHES = 8, /* cache_bytes_max so often: entries that wait to be applied */
+    CORE_IDLE_CACHE_BYTES = 64 * 1024, /* kept anyway, for the followers that a new leader finds behind */
 };
 /* A term is only ever raised by one, so a larger one is a broken message, and term + 1 never
  * overflows. */

@@ -193,3 +193,12 @@ void core__on_round(struct raft_core *core, struct core_progress *progress, uint
     progress->acked_round = round;
     core__reads_confirm(core);
 }
+
+void raft_core_confirm_heartbeat(struct raft_core *core, const struct raft_message *heartbeat)
+{
+    ASSERT(!core->options.lease_reads);
+    struct core_progress *progress = core__progress_find(core, heartbeat->to);
+    if (core->state == RAFT_LEADER && core->term == heartbeat->term && progress != nullptr) {
+        core__on_round(core, progress, heartbeat->read_round);
+    }
+}

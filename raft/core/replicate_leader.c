@@ -217,6 +217,7 @@ static void flush_peer(struct raft_core *core, struct core_progress *progress)
         bool is_unanswered = progress->silence_ticks > core->options.heartbeat_ticks * 3 / 2;
         message->urgent = progress->mode != RAFT_REPLICATE ||
                           progress->inflight_bytes >= CORE_OVERTAKE_BYTES || is_unanswered;
+        message->only_confirms = !progress->heartbeat_due && !message->urgent;
         progress->heartbeat_due = false;
         progress->sent_round = core->reads.round;
     }

@@ -11,12 +11,20 @@
 #include "raft/core/core_internal.h"
 
 #include "base/codec.h"
+#include "base/crc32c.h"
 
 #include <string.h>
 
 enum { VERSION_PLAIN = 1, VERSION_FOUNDED = 2 };
 enum { ROLE_RETURNS = 3 };
 static_assert(RAFT_MEMBERS_MAX <= UINT8_MAX, "the count is one byte");
+
+uint32_t raft_member_machine(const struct raft_member *member)
+{
+    const char *port = strrchr(member->address, ':');
+    return crc32c_extend(0, member->address,
+                         port != nullptr ? (size_t)(port - member->address) : 0);
+}
 
 const struct raft_member *raft_membership_find(const struct raft_membership *membership,
                                                uint64_t id)

@@ -64,7 +64,7 @@ struct raft_member {
     bool returns; /* a learner whose disk was replaced: votes again once it has caught up */
     /* Which disk is meant: drawn when a replica first used it. 0: not known yet. */
     uint64_t incarnation;
-    char address[RAFT_ADDRESS_BYTES_MAX]; /* opaque to the core; NUL-terminated */
+    char address[RAFT_ADDRESS_BYTES_MAX]; /* host:port; NUL-terminated */
 };
 
 struct raft_membership {
@@ -81,6 +81,8 @@ struct raft_membership {
     struct raft_member members[RAFT_MEMBERS_MAX]; /* by ascending id, no duplicates */
 };
 
+/* A hash of the host in its address. */
+uint32_t raft_member_machine(const struct raft_member *member);
 const struct raft_member *raft_membership_find(const struct raft_membership *membership,
                                                uint64_t id);
 uint32_t raft_membership_voter_count(const struct raft_membership *membership);
@@ -168,6 +170,7 @@ struct raft_message {
 
     /* Hints for the sending node. They are not transmitted. */
     bool urgent; /* data may be in transit to the receiver, and this message should overtake it */
+    bool only_confirms; /* HEARTBEAT: it is sent only for reads; see raft_core_confirm_heartbeat */
     /* SNAPSHOT: this chunk was sent before and may still be in transit. Its first byte is enough to
      * make the follower report its offset. */
     bool chunk_repeated;

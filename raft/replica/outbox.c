@@ -121,6 +121,8 @@ void outbox_flush(struct outbox *outbox, const struct outbox_sender *sender, out
         about.apply_slow = sender->apply_slow;
         about.leader_term = sender->leader_term;
         about.log_time_ms = sender->log_time_ms;
+        about.term = frame->kind == FRAME_REPLIES ? sender->term : 0;
+        about.epoch = frame->kind == FRAME_REPLIES ? sender->epoch : 0;
         about.members_term = sender->members.term;
         about.members_index = sender->members.index;
         about.uses_tickets = false; /* the transport appends these four */
@@ -143,6 +145,7 @@ void outbox_flush(struct outbox *outbox, const struct outbox_sender *sender, out
         about.to_incarnation = receiver.incarnation;
         about.to_stored_term = receiver.stored.term;
         about.to_stored_index = receiver.stored.index;
+        about.rules_stamp = about.rules = about.vouchers = BYTES_EMPTY; /* appended by a hook */
         about.message_count = 0; /* they are there already */
         msg_frame_encode(&about, &frame->bytes);
         send(context, frame->peer, &frame->bytes, frame->kind);

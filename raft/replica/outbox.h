@@ -33,6 +33,8 @@ struct outbox_sender {
     struct raft_position members; /* where its newest membership stands */
     uint64_t leader_term;         /* 0: the frames carry no log time */
     uint64_t log_time_ms;
+    uint64_t term; /* these two: see confirm_board.h; 0: it has no board */
+    uint64_t epoch;
     uint16_t listen_port;
     char address[RAFT_ADDRESS_BYTES_MAX]; /* in its newest membership */
     struct raft_position committed;       /* see replica_loss.c, as for the next four */

@@ -79,6 +79,7 @@ struct replica_options replica_options_of(const struct node_options *options)
     replica.cache_bytes_max = options->cache_bytes_max;
     replica.seed = options->seed;
     replica.shared_log = options->shared_log;
+    replica.confirm_board = options->confirm_board;
     return replica;
 }
 
@@ -152,6 +153,7 @@ void replica_destroy(struct replica *replica)
     ASSERT_CMP(replica->jobs_out, ==, 0);
     replica->stopping = true;
     replica__waiting_fail_all(replica);
+    replica__confirm_deinit(replica);
     replica__parked_drop(replica);
     replica__snapshots_deinit(replica);
     replica__compaction_deinit(replica);
@@ -313,6 +315,7 @@ struct raft_core *replica_core(const struct replica *replica)
 void replica_peer_closed(struct replica *replica, uint64_t peer)
 {
     if (!replica->dead) {
+        replica__confirm_reset(replica);
         replica__peer_gone(replica, peer);
         raft_core_peer_closed(replica->core, peer);
     }
@@ -321,6 +324,7 @@ void replica_peer_closed(struct replica *replica, uint64_t peer)
 void replica_unreachable(struct replica *replica, uint64_t peer)
 {
     if (!replica->dead) {
+        replica__confirm_reset(replica);
         raft_core_unreachable(replica->core, peer);
     }
 }
@@ -329,6 +333,7 @@ void replica_stop(struct replica *replica)
 {
     replica->stopping = true;
     replica__waiting_fail_all(replica);
+    replica__confirm_reset(replica);
 }
 
 /* ---- poll ------------------------------------------------------------------------------------ */
@@ -340,7 +345,7 @@ static void take_messages(struct replica *replica, const struct raft_ready *read
         if (message->kind == RAFT_MSG_SNAPSHOT) {
             /* its bytes must be read from the disk first */
             replica__chunk_submit(replica, message);
-        } else {
+        } else if (!replica__confirm_holds(replica, message)) {
             outbox_add(&replica->outbox, message);
         }
     }
@@ -520,6 +525,7 @@ static void tell_members(struct replica *replica)
         return;
     }
     replica->members_told = sum;
+    replica__confirm_reset(replica); /* a member may have moved */
     replica->sender_stale = true;
     log_event(LOG_INFO, "raft.members",
               "group=%" PRIu64 " replica=%" PRIu64 " members=%u voters=%u",
@@ -537,6 +543,7 @@ void replica_poll(struct replica *replica)
     if (replica->dead) {
         return;
     }
+    replica__confirm_poll(replica);
     replica__old_level_poll(replica);
     if (!replica__commands_gather(replica)) {
         replica__commands_flush(replica);
@@ -582,12 +589,10 @@ void replica_poll(struct replica *replica)
 
 void replica_status(struct replica *replica, struct node_status *out)
 {
-    struct wal_stats stats;
-    wal_stats(replica->persist.wal, &stats);
     raft_core_status(replica->core, &out->raft);
     out->role = replica_role(replica);
     out->log_time_less_clock_ns = atomic_load(&replica->log_time_less_clock_ns);
-    out->log_bytes = stats.log_bytes + atomic_load(&replica->attached_bytes);
+    out->log_bytes = wal_log_bytes(replica->persist.wal) + atomic_load(&replica->attached_bytes);
     const char *leader_address = address_of(&out->raft.membership, out->raft.leader);
     memcpy(out->leader_address, leader_address, strlen(leader_address) + 1);
     out->progress_count = raft_core_progress(replica->core, out->progress);

@@ -98,6 +98,8 @@ struct replica_env {
     void (*submit)(void *context, struct replica_job *job);
     /* The newest membership in the log, at create and whenever it changed. Loop only. May be NULL. */
     void (*members_changed)(void *context, const struct raft_membership *membership);
+    /* Asks for a poll. Any thread; must not block. Needed only with a confirm_board. */
+    void (*wake)(void *context);
     /* The replica has failed: `what` says why and what to do. Loop or any worker, and possibly more
      * than once. The replica sends and acknowledges nothing more. If this returns, the driver calls
      * replica_stop and returns every job. All proposals and reads have then been answered. */
@@ -131,7 +133,8 @@ struct replica_options {
     uint64_t append_bytes_max; /* of entries sent at once; 0: as the core has it */
     uint64_t seed;             /* another one at every start */
     bool prewrite_segments;    /* false in the simulator */
-    struct shared_log *shared_log; /* as in node_options */
+    struct shared_log *shared_log; /* as in node_options, as is the next */
+    struct confirm_board *confirm_board;
 };
 struct replica_options replica_options_default(void);
 /* What a node's options say of its replica; borrows what they point to. */
@@ -188,6 +191,11 @@ void replica_read(struct replica *replica, node_read_fn serve, void *context);
 void replica_read_small(struct replica *replica, node_read_fn serve, void *context);
 void replica_read_any(struct replica *replica, uint32_t staleness_ms, node_read_fn serve,
                       void *context);
+/* For a driver that queues reads. It takes the arrival when it queues one, on any thread, and sets it
+ * just before passing that read on. The read can then share a heartbeat that another group has sent
+ * meanwhile. */
+uint64_t replica_read_arrival(const struct replica *replica);
+void replica_set_read_arrival(struct replica *replica, uint64_t arrival);
 void replica_transfer(struct replica *replica, uint64_t target, node_change_fn done, void *context);
 void replica_change_member(struct replica *replica, const struct raft_change *change,
                            node_change_fn done, void *context);

@@ -401,6 +401,7 @@ struct read_group *replica__read_group(struct read_group **slot)
 void replica__read_add(struct replica *replica, struct read_group **slot, node_read_fn serve,
                        void *context)
 {
+    replica__confirm_note_read(replica);
     if (replica->stopping || replica->dead) {
         serve(context, ERR_SHUTDOWN);
         return;

@@ -9,6 +9,7 @@
 
 #include "base/rng.h"
 #include "raft/replica/outbox.h"
+#include "raft/replica/confirm/replica_confirm.h"
 #include "raft/replica/replica.h"
 #include "raft/replica/snapshot_pacer.h"
 #include "raft/replica/storage/attachment.h"
@@ -353,6 +354,7 @@ struct replica {
 
     struct persist_worker persist;
     struct apply_worker apply;
+    struct replica_confirm confirm;
 };
 
 /* Whole entries are written and read through this. */

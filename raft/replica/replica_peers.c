@@ -354,6 +354,7 @@ static void step_messages(struct replica *replica, const struct msg_frame *frame
                 note_heartbeat(replica);
             }
             raft_core_step(replica->core, &decoded.message);
+            replica__confirm_receive(replica, frame, &decoded.message);
         }
         message_decoded_deinit(&decoded);
     }

@@ -39,6 +39,7 @@ static void receive_request(struct replica *replica, const struct raft_message *
         return;
     }
     /* The core is asked in the next poll, after the due ticks, because a lease depends on them. */
+    replica__confirm_note_read(replica);
     struct read_group *group = replica__read_group(&replica->reads_new);
     if (group->remote_count < RAFT_MEMBERS_MAX) {
         group->remotes[group->remote_count++] = remote;

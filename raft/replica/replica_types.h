@@ -11,6 +11,7 @@
 #include "raft/replica/state_machine.h"
 
 struct msg_slow_parts; /* proto/messages/messages.h */
+struct confirm_board;  /* raft/replica/confirm/confirm_board.h */
 struct shared_log;     /* raft/wal/shared_log.h */
 
 enum { NODE_COMMAND_BYTES_MAX = 12 * 1024 * 1024 }; /* one command; larger ones are ERR_TOO_LARGE */
@@ -62,9 +63,10 @@ struct node_options {
     uint64_t entry_bytes_max;
     /* flush the state machine and compact once the log is this long; default 64 MiB */
     uint64_t flush_log_bytes;
-    uint64_t segment_bytes;        /* of the log; default 16 MiB */
-    uint64_t cache_bytes_max;      /* log entries in memory; default 8 MiB */
-    struct shared_log *shared_log; /* may be NULL; must outlive the replica */
+    uint64_t segment_bytes;              /* of the log; default 16 MiB */
+    uint64_t cache_bytes_max;            /* log entries in memory; default 8 MiB */
+    struct shared_log *shared_log;       /* may be NULL; must outlive the replica */
+    struct confirm_board *confirm_board; /* the same */
     const struct clock *clock;
     const struct vfs *vfs;
     uint64_t seed;

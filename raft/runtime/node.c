@@ -37,6 +37,12 @@ static void env_members_changed(void *context, const struct raft_membership *mem
     claims_set_members(&node->claims, membership);
 }
 
+static void env_wake(void *context)
+{
+    const struct node *node = context;
+    scheduler_notify(node->member);
+}
+
 static void env_fatal(void *context, const char *what)
 {
     struct node *node = context;
@@ -128,6 +134,7 @@ static int push_read(struct node *node, enum node_read_kind kind, uint32_t stale
     event->as.read.context = context;
     event->as.read.kind = kind;
     event->as.read.staleness_ms = staleness_ms;
+    event->as.read.arrival = replica_read_arrival(node->replica);
     int error = queue_push(node->mailbox, event, sizeof(*event));
     if (error != 0) {
         free(event);
@@ -374,6 +381,7 @@ int node_create(const struct node_options *options, const struct state_machine *
         .send = env_send,
         .submit = node__submit,
         .members_changed = env_members_changed,
+        .wake = env_wake,
         .fatal = env_fatal,
     };
     struct replica_options replica = replica_options_of(options);

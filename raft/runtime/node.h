@@ -20,7 +20,8 @@
 struct node;
 struct rpc;
 struct rpc_server;
-struct msg_status_response; /* proto/messages/messages.h */
+struct msg_frame; /* proto/messages/messages.h, as is the next */
+struct msg_status_response;
 
 /* Opens dir (ERR_BUSY: another process has it; ERR_WRONG_CLUSTER, ERR_WRONG_REPLICA: identity on
  * disk differs; ERR_CORRUPT), restores a staged snapshot if one is complete, and recovers. `sm`
@@ -35,7 +36,8 @@ int node_add_methods(struct node *node, struct rpc_server *server) MUST_USE;
 /* Lets the program add fields to the frames between replicas. Called on the node's loop; must not block. */
 struct node_frame_hooks {
     void (*sending)(void *context, uint64_t peer, struct buf *frame);
-    bool (*received)(void *context, struct bytes frame); /* false: the frame is dropped */
+    /* `frame` is `bytes`, decoded. False: the frame is dropped. */
+    bool (*received)(void *context, const struct msg_frame *frame, struct bytes bytes);
     /* Appends the vouchers for a new stream to `peer` (struct rpc_caller). Any thread. */
     void (*opening)(void *context, uint64_t peer, struct buf *vouchers);
     void *context;

@@ -33,15 +33,14 @@ void node__greet(struct node *node, uint64_t peer, enum frame_kind kind)
     transport_send(node->transport, peer, &greeting, kind);
 }
 
-/* Gives the sender's ID, or 0 if the frame was refused. `decoded` may be NULL. */
+/* Gives the sender's ID, or 0 if the frame was refused. */
 static uint64_t deliver(struct node *node, struct blob *bytes, const struct msg_frame *decoded)
 {
     if (node->hooks.received != NULL &&
-        !node->hooks.received(node->hooks.context, blob_view(bytes))) {
+        !node->hooks.received(node->hooks.context, decoded, blob_view(bytes))) {
         return 0;
     }
-    return decoded != NULL ? replica_receive_decoded(node->replica, bytes, decoded)
-                           : replica_receive(node->replica, bytes);
+    return replica_receive_decoded(node->replica, bytes, decoded);
 }
 
 static bool is_meant(const struct node *node, const struct msg_frame *frame)
@@ -128,8 +127,9 @@ static void release_withheld(struct node *node, const struct msg_frame *frame, u
             continue;
         }
         struct blob *bytes = take_withheld(node, index);
-        if (frame->loss_id == 0) {
-            (void)deliver(node, bytes, NULL);
+        struct msg_frame earlier;
+        if (frame->loss_id == 0 && msg_frame_decode(blob_view(bytes), &earlier) == 0) {
+            (void)deliver(node, bytes, &earlier);
         }
         blob_unref(bytes);
     }
@@ -156,7 +156,7 @@ bool node__frame_receive(struct node *node, struct node_event *event, uint64_t *
     struct msg_frame frame;
     *from = 0;
     if (msg_frame_decode(blob_view(bytes), &frame) != 0 || !is_meant(node, &frame)) {
-        (void)deliver(node, bytes, NULL); /* which refuses it, and logs why */
+        (void)replica_receive(node->replica, bytes); /* which refuses it, and logs why */
         if (origin->stream != NULL) {
             rpc_stream_finish(origin->stream); /* so that the sender looks elsewhere */
         }

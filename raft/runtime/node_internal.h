@@ -60,6 +60,7 @@ struct node_event {
             void *context;
             enum node_read_kind kind;
             uint32_t staleness_ms;
+            uint64_t arrival; /* see replica_read_arrival */
         } read;
         struct {
             uint64_t target;

@@ -193,6 +193,7 @@ static void take_request(struct node *node, struct node_event *event)
                         event->as.propose.done, event->as.propose.context);
         break;
     case EVENT_READ:
+        replica_set_read_arrival(node->replica, event->as.read.arrival);
         if (event->as.read.kind == READ_IN_ANY_ROLE) {
             replica_read_any(node->replica, event->as.read.staleness_ms, event->as.read.serve,
                              event->as.read.context);

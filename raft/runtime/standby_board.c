@@ -1,11 +1,8 @@
 /* See standby_board.h. A machine is known by a hash of the host in its members' addresses. */
 #include "raft/runtime/standby_board.h"
 
-#include "base/crc32c.h"
-
 #include <pthread.h>
 #include <stdatomic.h>
-#include <string.h>
 
 enum { PLACES = 64 }; /* a newer post replaces one for other machines in the same place */
 
@@ -20,19 +17,12 @@ static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER;
 static struct post posts[RAFT_QUORUM_KIND_COUNT][PLACES];
 static _Atomic uint64_t post_counts[RAFT_QUORUM_KIND_COUNT];
 
-static uint32_t machine_of(const struct raft_member *member)
-{
-    const char *port = strrchr(member->address, ':');
-    return crc32c_extend(0, member->address,
-                         port != nullptr ? (size_t)(port - member->address) : 0);
-}
-
 /* Independent of the members' order. */
 static uint32_t machines_of(const struct raft_membership *members)
 {
     uint32_t sum = 0;
     for (uint32_t i = 0; i < members->count; i++) {
-        sum += machine_of(&members->members[i]);
+        sum += raft_member_machine(&members->members[i]);
     }
     return sum;
 }
@@ -44,7 +34,7 @@ static uint64_t publish(enum raft_quorum_kind kind, const struct raft_membership
     struct post post = {.machines = machines_of(members)};
     for (uint32_t i = 0; i < members->count; i++) {
         if ((standbys >> i & 1) != 0) {
-            post.standbys[post.standby_count++] = machine_of(&members->members[i]);
+            post.standbys[post.standby_count++] = raft_member_machine(&members->members[i]);
         }
     }
     pthread_mutex_lock(&mutex);
@@ -66,7 +56,8 @@ static uint32_t look_up(enum raft_quorum_kind kind, const struct raft_membership
     for (uint32_t i = 0; i < members->count && post.machines == machines && post.number > seen;
          i++) {
         for (uint32_t k = 0; k < post.standby_count; k++) {
-            standbys |= (uint32_t)(post.standbys[k] == machine_of(&members->members[i])) << i;
+            standbys |= (uint32_t)(post.standbys[k] == raft_member_machine(&members->members[i]))
+                        << i;
         }
     }
     return standbys;

@@ -2,19 +2,10 @@
 #include "server/auth/rules_exchange.h"
 
 #include "base/assert.h"
+#include "proto/messages/messages.h"
 #include "server/auth/auth_internal.h"
 
-enum { WIRE_VARINT = 0, WIRE_FIXED64 = 1, WIRE_SIZED = 2, WIRE_FIXED32 = 5, WIRE_TYPE_BITS = 3 };
-/* Of Frame in proto/peer.proto. */
-enum {
-    FIELD_CLUSTER = 2,
-    FIELD_GROUP = 3,
-    FIELD_FROM = 4,
-    FIELD_INSTANCE = 8,
-    FIELD_STAMP = 70,
-    FIELD_RULES = 71,
-    FIELD_VOUCHER = 72
-};
+enum { WIRE_SIZED = 2, WIRE_TYPE_BITS = 3 };
 enum {
     SHORT_FIELD_BYTES_MAX = 127, /* its length takes one byte */
     PEERS_MAX = 2 * GROUP_REPLICAS_MAX,
@@ -40,15 +31,6 @@ struct rules_exchange {
     size_t added_count;
 };
 
-struct fields {
-    uint64_t numbers[FIELD_INSTANCE + 1];
-    bool has_stamp;
-    struct rules_stamp stamp;
-    uint8_t reader;
-    struct bytes rules;
-    struct bytes voucher;
-};
-
 static void put_tag(struct buf *message, uint64_t field)
 {
     put_varint(message, field << WIRE_TYPE_BITS | WIRE_SIZED);
@@ -70,7 +52,7 @@ static void end_short_field(struct buf *message, size_t offset)
 
 static void put_stamp(struct buf *message, const struct rules_stamp *stamp)
 {
-    size_t offset = begin_short_field(message, FIELD_STAMP);
+    size_t offset = begin_short_field(message, MSG_FRAME_RULES_STAMP_FIELD);
     put_u8(message, stamp->confirmed);
     put_u8(message, stamp->provisional);
     put_u8(message, stamp->enabled);
@@ -82,9 +64,9 @@ static void put_stamp(struct buf *message, const struct rules_stamp *stamp)
     end_short_field(message, offset);
 }
 
-static bool get_stamp(struct bytes value, struct fields *fields)
+/* False: there is none. */
+static bool get_stamp(struct bytes value, struct rules_stamp *out, uint8_t *roles_reader)
 {
-    struct rules_stamp *out = &fields->stamp;
     struct reader reader = reader_of(value);
     out->confirmed = get_u8(&reader) != 0;
     out->provisional = get_u8(&reader) != 0;
@@ -93,45 +75,7 @@ static bool get_stamp(struct bytes value, struct fields *fields)
     out->foundation = get_u64(&reader);
     out->inherited_version = get_varint(&reader);
     out->secret_hash = get_u64(&reader);
-    fields->reader = reader_left(&reader) > 0 ? get_u8(&reader) : ROLES_READER_V0_4;
-    return !reader.failed;
-}
-
-static bool get_fields(struct bytes message, struct fields *out)
-{
-    struct reader reader = reader_of(message);
-    *out = (struct fields){0};
-    while (reader_left(&reader) > 0) {
-        uint64_t tag = get_varint(&reader);
-        uint64_t field = tag >> WIRE_TYPE_BITS;
-        uint64_t number = 0;
-        struct bytes value = BYTES_EMPTY;
-        switch (tag & ((1U << WIRE_TYPE_BITS) - 1)) {
-        case WIRE_VARINT:
-            number = get_varint(&reader);
-            break;
-        case WIRE_FIXED64:
-            number = get_u64(&reader);
-            break;
-        case WIRE_FIXED32:
-            number = get_u32(&reader);
-            break;
-        case WIRE_SIZED:
-            value = get_sized(&reader, message.size);
-            break;
-        default:
-            return false;
-        }
-        if (field <= FIELD_INSTANCE) {
-            out->numbers[field] = number;
-        } else if (field == FIELD_STAMP) {
-            out->has_stamp = get_stamp(value, out);
-        } else if (field == FIELD_RULES) {
-            out->rules = value;
-        } else if (field == FIELD_VOUCHER) {
-            out->voucher = value;
-        }
-    }
+    *roles_reader = reader_left(&reader) > 0 ? get_u8(&reader) : ROLES_READER_V0_4;
     return !reader.failed;
 }
 
@@ -168,7 +112,7 @@ void rules_exchange_send(struct rules_exchange *exchange, uint64_t peer_id, stru
     struct rules *rules = rules_ref(auth);
     const struct rules_stamp stamp = auth__stamp(rules);
     put_stamp(frame, &stamp);
-    size_t offset = begin_short_field(frame, FIELD_VOUCHER);
+    size_t offset = begin_short_field(frame, MSG_FRAME_VOUCHERS_FIELD);
     vouchers_issue(auth->vouchers, frame);
     end_short_field(frame, offset);
     bool is_v0_4 = peer->is_heard && peer->reader == ROLES_READER_V0_4;
@@ -186,7 +130,7 @@ void rules_exchange_send(struct rules_exchange *exchange, uint64_t peer_id, stru
             value.size <= SMALL_RULES_BYTES
                 ? 0
                 : clock_now_ns(auth->clock) + value.size * NS_PER_S / REPEAT_BYTES_PER_S;
-        put_tag(frame, FIELD_RULES);
+        put_tag(frame, MSG_FRAME_RULES_FIELD);
         put_sized(frame, buf_view(&value));
         buf_deinit(&value);
     }
@@ -195,45 +139,40 @@ void rules_exchange_send(struct rules_exchange *exchange, uint64_t peer_id, stru
 
 /* False: this replica still needs the sender's rules. */
 static bool take_rules(struct auth *auth, const struct rules_stamp *own,
-                       const struct fields *fields)
+                       const struct rules_stamp *theirs, struct bytes rules)
 {
-    if (auth__needs(auth, own, &fields->stamp)) {
-        return fields->rules.size > 0 && auth__take_from_peer(auth, fields->rules);
+    if (auth__needs(auth, own, theirs)) {
+        return rules.size > 0 && auth__take_from_peer(auth, rules);
     }
-    if (own->provisional && fields->stamp.confirmed && fields->stamp.version == own->version) {
+    if (own->provisional && theirs->confirmed && theirs->version == own->version) {
         atomic_store(&auth->provisional, false);
     }
     return true;
 }
 
 bool rules_exchange_receive(struct rules_exchange *exchange, uint64_t instance_id,
-                            struct bytes frame)
+                            const struct msg_frame *frame)
 {
     struct auth *auth = exchange->auth;
-    struct fields fields;
-    if (!get_fields(frame, &fields) || fields.numbers[FIELD_CLUSTER] != exchange->cluster_id ||
-        fields.numbers[FIELD_GROUP] != auth->group_id) {
+    if (frame->cluster_id != exchange->cluster_id || frame->group_id != auth->group_id) {
         return true; /* the replica refuses it and logs why */
     }
-    struct peer *peer = find_peer(exchange, fields.numbers[FIELD_FROM]);
-    peer->sends_no_stamps = !fields.has_stamp;
-    peer->stamp = fields.stamp;
+    struct peer *peer = find_peer(exchange, frame->from);
+    peer->sends_no_stamps = !get_stamp(frame->rules_stamp, &peer->stamp, &peer->reader);
     peer->is_heard = true;
-    peer->reader = fields.reader;
 
     struct rules *rules = rules_ref(auth);
     const struct rules_stamp own = auth__stamp(rules);
     /* Outside a group, only a sender that the guard has recognized may supply the first rules. */
-    bool trusted =
-        instance_id != 0 || rules->has_members
-            ? fields.numbers[FIELD_INSTANCE] == instance_id
-            : !rules->confirmed && !rules->awaits_leader && fields.numbers[FIELD_INSTANCE] != 0;
+    bool trusted = instance_id != 0 || rules->has_members
+                       ? frame->foundation == instance_id
+                       : !rules->confirmed && !rules->awaits_leader && frame->foundation != 0;
     rules_unref(rules);
     if (!trusted) {
         return true;
     }
-    vouchers_keep(auth->vouchers, peer->id, fields.voucher);
-    if (fields.has_stamp && !take_rules(auth, &own, &fields)) {
+    vouchers_keep(auth->vouchers, peer->id, frame->vouchers);
+    if (!peer->sends_no_stamps && !take_rules(auth, &own, &peer->stamp, frame->rules)) {
         return false;
     }
     auth_defer_denials(auth, 0);
@@ -251,10 +190,13 @@ void rules_exchange_stamp(struct auth *auth, struct buf *request)
 bool auth__sender_lacks_rules(const struct rules *rules, struct bytes request)
 {
     const struct rules_stamp own = auth__stamp(rules);
-    struct fields fields;
-    if (!get_fields(request, &fields) || !fields.has_stamp) {
+    struct msg_peer_stamped stamped;
+    struct rules_stamp theirs;
+    uint8_t reader;
+    if (msg_peer_stamped_decode(request, &stamped) != 0 ||
+        !get_stamp(stamped.rules_stamp, &theirs, &reader)) {
         return false;
     }
-    fields.stamp.provisional = true; /* newer rules count only if they follow ours */
-    return auth__needs(rules->auth, &fields.stamp, &own);
+    theirs.provisional = true; /* newer rules count only if they follow ours */
+    return auth__needs(rules->auth, &theirs, &own);
 }

@@ -17,6 +17,7 @@
 
 #include "server/auth/auth.h"
 
+struct msg_frame;
 struct rules_exchange;
 
 struct rules_exchange *rules_exchange_create(struct auth *auth, uint64_t cluster_id); /* gives */
@@ -24,7 +25,7 @@ void rules_exchange_destroy(struct rules_exchange *exchange); /* NULL is fine */
 void rules_exchange_send(struct rules_exchange *exchange, uint64_t peer_id, struct buf *frame);
 /* `instance_id` is that of this replica's group; 0: it has none. False: drop the frame. */
 bool rules_exchange_receive(struct rules_exchange *exchange, uint64_t instance_id,
-                            struct bytes frame);
+                            const struct msg_frame *frame);
 
 /* Stamps a migration request. The source refuses it while this server lacks its rules. Any thread. */
 void rules_exchange_stamp(struct auth *auth, struct buf *request);

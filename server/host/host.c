@@ -7,8 +7,10 @@
 #include "base/log/log_stderr.h"
 #include "base/min_max.h"
 #include "base/node/self_report.h"
+#include "base/rng.h"
 #include "base/rpc/bundle/bundle.h"
 #include "base/vfs/file_lock.h"
+#include "raft/replica/confirm/confirm_board.h"
 #include "raft/wal/shared_log.h"
 #include "server/server_limits.h"
 #include "server/server_process.h"
@@ -144,6 +146,7 @@ static enum server_exit open_host(struct replica_host *host)
         return code;
     }
     open_shared_log(host);
+    host->resources.confirm_board = confirm_board_create(rng_seed_from_system());
     error = rpc_bundles_listen(host->resources.rpc, settings->listen, &host->trunk_server);
     if (error != 0) {
         log_event(LOG_WARN, "host.no_trunk", "listen=%s error=%s", settings->listen,
@@ -255,6 +258,7 @@ enum server_exit host_main(int argc, char **argv, struct hosted_program program)
         run(&host);
         rpc_server_destroy(host.trunk_server);
         shared_log_close(host.resources.shared_log);
+        confirm_board_destroy(host.resources.confirm_board);
         rpc_destroy(host.resources.rpc);
         ARRAY_DEINIT(&host.replicas);
     }

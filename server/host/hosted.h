@@ -19,7 +19,8 @@ struct host_resources {
     struct hosted_program program;
     struct rpc *rpc;
     struct shared_log *shared_log; /* NULL: each replica syncs its own log */
-    int changed;                   /* an eventfd; written when a replica has failed or ended */
+    struct confirm_board *confirm_board;
+    int changed; /* an eventfd; written when a replica has failed or ended */
 };
 
 /* ---- for the replica ---- */

@@ -483,6 +483,7 @@ static void read_ops(const struct block_run *block, struct block_reader *reader,
         if (ops[i].error == 0 && ops[i].op.shard < machine->shard_count) {
             shards[shard_count++] = ops[i].op.shard;
             __builtin_prefetch(&machine->shards[ops[i].op.shard], 1);
+            last_changes_expect(machine->last_changes, ops[i].op.key);
         }
     }
     if (shard_count > 1) {
@@ -685,6 +686,7 @@ static void read_gets(struct kv_machine *machine, struct block_reader *reader,
         }
         if (ops[i].error == 0 && ops[i].op.shard < machine->shard_count) {
             __builtin_prefetch(&machine->shards[ops[i].op.shard]);
+            last_changes_expect(machine->last_changes, ops[i].op.key);
         }
     }
     bool looked_up = machine->reads.next != machine->reads.next_end; /* before, with others */

@@ -107,7 +107,8 @@ void scheduler__run(struct scheduler *scheduler, enum thread_role role, struct l
     pthread_mutex_lock(&scheduler->mutex);
     uint32_t pass = 0;
     do {
-        for (uint32_t left = scheduler->ready_count; left > 0 && scheduler->ready_count > 0;
+        /* Also those that a round makes ready, so that their jobs and replies stay together. */
+        for (size_t left = scheduler->members.count; left > 0 && scheduler->ready_count > 0;
              left--) {
             run_first_ready(scheduler, &claimed);
         }

@@ -85,6 +85,11 @@ void last_changes_note_all(struct last_changes *changes)
     last_changes_raise_floor(changes, changes->command_index);
 }
 
+void last_changes_expect(const struct last_changes *changes, struct bytes key)
+{
+    __builtin_prefetch(&changes->slots[slot_of(changes, key)]);
+}
+
 uint64_t last_changes_bound(const struct last_changes *changes, struct bytes key)
 {
     return max_of(changes->slots[slot_of(changes, key)], changes->floor_index);

@@ -19,6 +19,8 @@ void last_changes_begin(struct last_changes *changes, enum kv_command_kind kind,
 /* That command changes this key. */
 void last_changes_note(struct last_changes *changes, struct bytes key);
 void last_changes_note_all(struct last_changes *changes);
+/* Prefetches what a note or a bound for this key needs. */
+void last_changes_expect(const struct last_changes *changes, struct bytes key);
 uint64_t last_changes_bound(const struct last_changes *changes, struct bytes key);
 
 #endif

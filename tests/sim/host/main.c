@@ -96,6 +96,7 @@ static bool report_totals(bool is_swarm)
     uint64_t commit_count = number_after(text, "\nshardkv_shared_log_commit_total ");
     uint64_t record_count = number_after(text, "\nshardkv_shared_log_record_total ");
     uint64_t checkpoint_count = number_after(text, "\nshardkv_shared_log_checkpoint_total ");
+    uint64_t saved_count = number_after(text, "\nshardkv_raft_heartbeats_saved_total ");
     buf_deinit(&metrics);
     bool has_all = report("runs", world_totals.run_count);
     has_all &= report("acknowledged", world_totals.acknowledged_count);
@@ -105,6 +106,7 @@ static bool report_totals(bool is_swarm)
     has_all &= report("replayed_records", replayed_record_count);
     has_all &= report("bundled_frames", world_totals.bundled_frame_count);
     if (is_swarm) {
+        has_all &= report("heartbeats_saved", saved_count);
         has_all &= report("snapshots", world_totals.snapshot_count);
         has_all &= report("failed_replicas", world_totals.failed_replica_count);
         has_all &= report("full_logs", world_totals.full_log_count);

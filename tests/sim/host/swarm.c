@@ -18,6 +18,7 @@ enum fault {
     FAULT_BAD_NETWORK,
     FAULT_DISK_ERROR,
     FAULT_DISK_FULL,
+    FAULT_DEPOSE_UNNOTICED,
     FAULT_KIND_COUNT,
 };
 
@@ -26,6 +27,7 @@ static void write_wave(void *context)
     struct world *world = context;
     uint64_t pause_ns = rng_between(harness_rng(world->first), SIM_MS, 20 * SIM_MS);
     world_write(world);
+    world_read(world);
     harness_at(world->first, harness_now_ns(world->first) + pause_ns, write_wave, world);
 }
 
@@ -38,6 +40,21 @@ static void set_slowness(struct harness *group, uint32_t host, uint64_t slowest_
     for (enum replica_worker worker = 0; worker < REPLICA_WORKER_COUNT; worker++) {
         harness_set_latency(group, host, worker,
                             (struct harness_latency){slowest_ns / 5, slowest_ns});
+    }
+}
+
+/* Only the followers see the leader's connections close, so they replace it before it steps down. */
+static void depose_unnoticed(struct harness *group)
+{
+    int leader = harness_leader(group);
+    if (leader < 0) {
+        return;
+    }
+    harness_partition(group, 1U << leader);
+    for (uint32_t host = 0; host < HARNESS_HOST_COUNT; host++) {
+        if (host != (uint32_t)leader && harness_is_up(group, host)) {
+            replica_peer_closed(harness_replica(group, host), (uint64_t)leader + 1);
+        }
     }
 }
 
@@ -104,6 +121,9 @@ static void inject(struct world *world, enum fault fault, uint32_t host, struct 
         world->has_bad_disk[host] = true;
         fake_vfs_set_space(disk, fake_vfs_space_used(disk) + rng_below(rng, 100'000));
         break;
+    case FAULT_DEPOSE_UNNOTICED:
+        depose_unnoticed(group->harness);
+        break;
     case FAULT_KIND_COUNT:
         break;
     }
@@ -114,11 +134,11 @@ static void repair(struct world *world)
 {
     const struct harness_net good = harness_net_reliable();
     harness_set_net(world->first, &good);
-    harness_heal(world->first);
     for (uint32_t host = 0; host < HARNESS_HOST_COUNT; host++) {
         fake_vfs_set_space(harness_disk(world->first, host), UINT64_MAX);
         harness_host_delay_checkpoints(world->hosts, host, 5 * SIM_MS);
         for (uint32_t i = 0; i < world->options.group_count; i++) {
+            harness_heal(world->groups[i].harness);
             set_slowness(world->groups[i].harness, host, SIM_MS);
             world->groups[i].is_idle = false;
             world->groups[i].is_stopped = false;

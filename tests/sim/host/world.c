@@ -3,6 +3,7 @@
 
 #include "base/assert.h"
 #include "base/codec.h"
+#include "base/min_max.h"
 #include "support/node/kv_ask.h"
 
 #include <stdio.h>
@@ -55,9 +56,13 @@ void world_start(struct world *world, uint32_t host)
     }
 }
 
-static void note_answer(void *context, int error, struct raft_position, struct bytes)
+static void note_answer(void *context, int error, struct raft_position position, struct bytes)
 {
-    *(bool *)context = error == 0;
+    struct world_write *write = context;
+    write->is_acknowledged = error == 0;
+    if (error == 0) {
+        write->group->acknowledged_index = max_of(write->group->acknowledged_index, position.index);
+    }
 }
 
 void world_write(struct world *world)
@@ -77,10 +82,38 @@ void world_write(struct world *world)
                                                .key = key_of(world, write),
                                                .value = bytes_of(value, sizeof(value))},
                           &payload);
+        group->writes[write].group = group;
         harness_propose(group->harness, (uint32_t)leader, buf_view(&payload), note_answer,
-                        &group->is_acknowledged[write]);
+                        &group->writes[write]);
     }
     buf_deinit(&payload);
+}
+
+struct read {
+    struct harness *harness;
+    uint32_t host;
+    uint64_t acknowledged_index; /* when it began */
+};
+
+static void check_read(void *context, int error)
+{
+    struct read *read = context;
+    if (error == 0) {
+        ASSERT_CMP(harness_applied(read->harness, read->host), >=, read->acknowledged_index);
+    }
+    free(read);
+}
+
+void world_read(struct world *world)
+{
+    for (uint32_t i = 0; i < world->options.group_count * HARNESS_HOST_COUNT; i++) {
+        const struct world_group *group = &world->groups[i / HARNESS_HOST_COUNT];
+        const struct read read = {group->harness, i % HARNESS_HOST_COUNT, group->acknowledged_index};
+        const struct replica *replica = harness_replica(read.harness, read.host);
+        if (replica != nullptr && replica_leads(replica)) {
+            harness_read(read.harness, read.host, check_read, mem_dup(&read, sizeof(read)));
+        }
+    }
 }
 
 static bool has_converged(struct harness *harness, void *)
@@ -110,8 +143,8 @@ static void check_group(const struct world *world, struct world_group *group)
     }
     buf_deinit(&values);
     for (uint32_t write = 0; write < group->write_count; write++) {
-        ASSERT(is_stored[write] || !group->is_acknowledged[write]);
-        world_totals.acknowledged_count += group->is_acknowledged[write];
+        ASSERT(is_stored[write] || !group->writes[write].is_acknowledged);
+        world_totals.acknowledged_count += group->writes[write].is_acknowledged;
     }
 }
 

@@ -7,12 +7,18 @@
 
 enum { WORLD_WRITES_MAX = 4096, WORLD_KEY_COUNT = 3 };
 
+struct world_write {
+    struct world_group *group;
+    bool is_acknowledged;
+};
+
 struct world_group {
     struct harness *harness;
     bool is_idle;    /* its client sends nothing */
     bool is_stopped; /* world_start skips its replicas */
     uint32_t write_count;
-    bool is_acknowledged[WORLD_WRITES_MAX];
+    uint64_t acknowledged_index; /* the highest */
+    struct world_write writes[WORLD_WRITES_MAX];
 };
 
 struct world_options {
@@ -50,6 +56,8 @@ void world_init(struct world *world, const struct world_options *options);
 void world_start(struct world *world, uint32_t host);
 /* Each client that is not idle sends one write to its group's leader, if there is one. */
 void world_write(struct world *world);
+/* Each replica that takes itself for a leader gets a read, which must see all acknowledged writes. */
+void world_read(struct world *world);
 /* Call it once the faults have ended. Starts all replicas, checks that they become identical and
  * have every acknowledged write, and frees the world. */
 void world_finish(struct world *world);

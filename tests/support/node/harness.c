@@ -219,6 +219,11 @@ void harness_set_keeps_level(struct harness *harness, bool keeps_level)
     harness->options.replica.keeps_level = keeps_level;
 }
 
+static void env_wake(void *context)
+{
+    harness__plan_poll(context);
+}
+
 static void env_fatal(void *context, const char *what)
 {
     struct slot *slot = context;
@@ -286,12 +291,14 @@ static int slot_create_replica(struct slot *slot)
     options.member_count = slot->waiting ? 0 : harness->options.member_count;
     options.seed = rng_next(&harness->rng);
     options.shared_log = slot->shared_log;
+    options.confirm_board = slot->confirm_board;
     struct replica_env env = {
         .context = slot,
         .clock = &slot->clock,
         .vfs = fake_vfs_vfs(slot->disk),
         .send = env_send,
         .submit = env_submit,
+        .wake = env_wake,
         .fatal = env_fatal,
     };
     return replica_create(&options, &slot->checked, NULL, &env, &slot->replica, slot->why,

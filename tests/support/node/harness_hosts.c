@@ -36,7 +36,8 @@ struct host {
     struct harness_hosts *hosts;
     struct fake_vfs *disk;
     struct shared_log *log; /* NULL: the host is down */
-    uint64_t epoch;         /* as in a slot */
+    struct confirm_board *confirm_board;
+    uint64_t epoch; /* as in a slot */
     bool has_failed;
     bool is_commit_planned;
     bool is_maintenance_planned;
@@ -317,11 +318,13 @@ static void add_group(struct harness_hosts *hosts, struct harness_options option
         if (index == 0) {
             *host = (struct host){.hosts = hosts,
                                   .disk = harness_disk(group, number),
+                                  .confirm_board = confirm_board_create(0),
                                   .maintenance_delay_ns = 5 * SIM_MS};
         } else {
             harness_swap_disk(group, number, host->disk);
         }
         host->slots[index] = &group->slots[number];
+        host->slots[index]->confirm_board = host->confirm_board;
     }
 }
 
@@ -342,6 +345,7 @@ void harness_hosts_destroy(struct harness_hosts *hosts)
 {
     for (uint32_t number = 0; number < HARNESS_HOST_COUNT; number++) {
         harness_host_crash(hosts, number, FAKE_CRASH_KEEP);
+        confirm_board_destroy(hosts->hosts[number].confirm_board);
         for (uint32_t i = 1; i < hosts->group_count; i++) {
             hosts->groups[i]->slots[number].disk = nullptr;
         }

@@ -1,5 +1,5 @@
 /* Several groups of harness.h on the same three machines, as replica hosts run them. Slot N of each
- * group is on host N. A host has one fake disk and one real shared log.
+ * group is on host N. A host has one fake disk, a real shared log and a real confirm board.
  *
  * - Log writes that wait together on a host run through replica_jobs_run_shared.
  * - Frames that one host sends to another within a few microseconds form a bundle: they are delayed,
@@ -8,6 +8,7 @@
  *   disk halts, or when its shared log reports a fatal error.
  *
  * Running the time of one group runs that of all. The network calls of the first group apply to all.
+ * Cutting the links of another group affects only that group.
  * Do not use the calls of harness.h that crash a slot or replace its disk.
  *
  * In addition to the checks of harness.h: a replica starts with the term, the vote and the entries

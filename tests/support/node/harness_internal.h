@@ -20,6 +20,7 @@ struct slot {
     uint64_t epoch; /* events of an earlier life carry another */
     struct fake_vfs *disk;
     struct shared_log *shared_log; /* of its host; NULL: none */
+    struct confirm_board *confirm_board; /* the same */
     struct clock clock;
     struct replica *replica; /* NULL: down */
     struct state_machine machine;

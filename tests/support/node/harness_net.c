@@ -28,8 +28,9 @@ struct harness_net harness_net_unreliable(void)
 
 static bool linked(const struct harness *harness, uint32_t from, uint32_t to)
 {
-    return harness->slots[from].connected && harness->slots[to].connected &&
-           !harness->cut[from][to];
+    const struct harness *network = harness->network;
+    return network->slots[from].connected && network->slots[to].connected &&
+           !network->cut[from][to] && !harness->cut[from][to];
 }
 
 static void drop_frame(void *context, void *payload, uint64_t tag)
@@ -44,7 +45,7 @@ static void deliver(void *context, void *payload, uint64_t tag)
     struct slot *slot = context;
     struct harness *harness = slot->harness;
     struct blob *frame = payload;
-    if (slot->replica != NULL && linked(harness->network, (uint32_t)tag, slot->number)) {
+    if (slot->replica != NULL && linked(harness, (uint32_t)tag, slot->number)) {
         harness->counters.frames_delivered++;
         (void)replica_receive(slot->replica, frame);
         harness__plan_poll(slot);
@@ -100,7 +101,7 @@ void harness__send(struct slot *from, uint64_t peer, struct buf *bytes)
     harness->counters.bytes_sent += blob_view(frame).size;
     bool exists = peer >= 1 && peer <= harness->options.slot_count;
     struct harness_route route = {};
-    if (exists && linked(harness->network, from->number, to) &&
+    if (exists && linked(harness, from->number, to) &&
         harness->slots[to].replica != NULL) {
         route = harness->hosts != NULL ? harness__host_route(from, to)
                                        : harness__draw_route(harness, from->number, to);
@@ -175,6 +176,7 @@ struct request {
     struct raft_change change;
     char address[32];
     uint64_t target;
+    uint64_t arrival; /* of a read */
     void *context;
 };
 
@@ -216,6 +218,7 @@ static void request_run(void *context, void *payload, uint64_t tag)
                             request->done, request->context);
             break;
         case REQUEST_READ:
+            replica_set_read_arrival(slot->replica, request->arrival);
             replica_read(slot->replica, request->serve, request->context);
             break;
         case REQUEST_CHANGE:
@@ -255,7 +258,12 @@ void harness_propose(struct harness *harness, uint32_t slot, struct bytes payloa
 
 void harness_read(struct harness *harness, uint32_t slot, node_read_fn serve, void *context)
 {
-    ask(harness, slot, &(struct request){.kind = REQUEST_READ, .serve = serve, .context = context});
+    const struct replica *replica = harness->slots[slot].replica;
+    ask(harness, slot,
+        &(struct request){.kind = REQUEST_READ,
+                          .serve = serve,
+                          .arrival = replica != NULL ? replica_read_arrival(replica) : 0,
+                          .context = context});
 }
 
 void harness_change_member(struct harness *harness, uint32_t slot, enum raft_change_kind kind,

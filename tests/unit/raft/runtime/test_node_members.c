@@ -200,12 +200,10 @@ static void test_node_that_has_moved_is_not_looked_for_at_a_strangers(void **sta
 static atomic_bool has_got_ticket;
 
 /* Whether replica 1 gets a ticket from a leader that has registered a dead address for it. */
-static bool note_ticket(void *context, struct bytes bytes)
+static bool note_ticket(void *context, const struct msg_frame *frame, struct bytes)
 {
     const _Atomic uint64_t *change_index = context;
-    struct msg_frame frame;
-    if (msg_frame_decode(bytes, &frame) == 0 && frame.to == 1 && frame.ticket != 0 &&
-        frame.members_index >= *change_index) {
+    if (frame->to == 1 && frame->ticket != 0 && frame->members_index >= *change_index) {
         has_got_ticket = true;
     }
     return true;
@@ -445,16 +443,15 @@ static struct {
 } twin = {.lock = PTHREAD_MUTEX_INITIALIZER};
 enum { TWIN_TICKET = 12345, BACKLOG_FRAMES = 16, PADDING_BYTES = 512 * 1024 };
 
-static bool twin_overhears(void *context, struct bytes bytes)
+static bool twin_overhears(void *context, const struct msg_frame *frame, struct bytes bytes)
 {
     (void)context;
     if (bytes.size > PADDING_BYTES) {
         twin.backlog_count++;
         return false;
     }
-    struct msg_frame frame;
-    if (msg_frame_decode(bytes, &frame) == 0 && frame.from == 2 && frame.to == 1) {
-        if (frame.ticket == TWIN_TICKET) {
+    if (frame->from == 2 && frame->to == 1) {
+        if (frame->ticket == TWIN_TICKET) {
             twin.has_counted = true;
         }
         pthread_mutex_lock(&twin.lock);

@@ -24,11 +24,9 @@ static void replace_entry(void *context, uint64_t peer, struct buf *frame)
 }
 
 /* The leader must not hear that the follower has stored the entry. */
-static bool drop_acknowledgment(void *context, struct bytes bytes)
+static bool drop_acknowledgment(void *, const struct msg_frame *frame, struct bytes)
 {
-    (void)context;
-    struct msg_frame frame;
-    return !is_replaced || msg_frame_decode(bytes, &frame) != 0 || frame.from != intact_id;
+    return !is_replaced || frame->from != intact_id;
 }
 
 static void note_answer(void *context, int error, struct raft_position position,
@@ -125,12 +123,10 @@ static void test_resumed_leader_reaches_a_lagging_follower_first(void **state)
 static _Atomic uint64_t addition_index = UINT64_MAX;
 
 /* The new voter gets commands but no later membership, and its acknowledgments are lost. */
-static bool drop_after_addition(void *context, struct bytes bytes)
+static bool drop_after_addition(void *, const struct msg_frame *frame, struct bytes)
 {
-    (void)context;
-    struct msg_frame frame;
-    return addition_index == UINT64_MAX || msg_frame_decode(bytes, &frame) != 0 ||
-           (frame.from == 1 && frame.members_index <= addition_index);
+    return addition_index == UINT64_MAX ||
+           (frame->from == 1 && frame->members_index <= addition_index);
 }
 
 /* The new voter cannot campaign before the membership names its disk. If the leader discarded an

@@ -74,7 +74,7 @@ static bool deliver(struct replica *from, struct replica *to, uint64_t instance_
     msg_frame_encode(&message, &frame);
     rules_exchange_send(from->exchange, to->id, &frame);
     assert_int_equal(msg_frame_decode(buf_view(&frame), &message), 0);
-    bool accepted = rules_exchange_receive(to->exchange, INSTANCE, buf_view(&frame));
+    bool accepted = rules_exchange_receive(to->exchange, INSTANCE, &message);
     auth_save(to->auth);
     to->received_bytes = frame.size;
     buf_deinit(&frame);
@@ -173,24 +173,24 @@ static void test_frame_with_unreadable_rules_is_dropped(void **state)
     enum { RULES_TAG = 71 << 3 | 2 };
     struct replica *leader = *state;
     struct replica *emptied = leader + 1;
-    const struct msg_frame message = {
+    struct msg_frame message = {
         .cluster_id = CLUSTER, .group_id = GROUP, .from = leader->id, .foundation = INSTANCE};
     struct buf frame = {0};
     msg_frame_encode(&message, &frame);
     rules_exchange_stamp(leader->auth, &frame);
     put_varint(&frame, RULES_TAG);
     put_sized(&frame, bytes_of_string("rules in an unknown format"));
-    assert_false(rules_exchange_receive(emptied->exchange, INSTANCE, buf_view(&frame)));
+    assert_int_equal(msg_frame_decode(buf_view(&frame), &message), 0);
+    assert_false(rules_exchange_receive(emptied->exchange, INSTANCE, &message));
     assert_false(auth_is_confirmed(emptied->auth));
     assert_true(deliver(leader, emptied, INSTANCE));
     assert_true(auth_is_confirmed(emptied->auth));
     buf_deinit(&frame);
 }
 
-/* The exchange passes these on without a check of the rules, so the decoder must refuse them. */
-static void test_frame_with_unknown_wire_type_is_refused_by_the_decoder(void **state)
+/* Otherwise such a field could hide the stamp after it. */
+static void test_frame_with_unknown_wire_type_is_refused_by_the_decoder(void **)
 {
-    struct replica *emptied = (struct replica *)*state + 1;
     static const uint64_t wire_types[] = {3, 4, 6, 7};
     for (size_t i = 0; i < sizeof(wire_types) / sizeof(wire_types[0]); i++) {
         struct msg_frame message = {
@@ -199,9 +199,7 @@ static void test_frame_with_unknown_wire_type_is_refused_by_the_decoder(void **s
         msg_frame_encode(&message, &frame);
         put_varint(&frame, 72 << 3 | wire_types[i]);
         put_u64(&frame, 0);
-        assert_true(rules_exchange_receive(emptied->exchange, INSTANCE, buf_view(&frame)));
         assert_int_not_equal(msg_frame_decode(buf_view(&frame), &message), 0);
-        assert_false(auth_is_confirmed(emptied->auth));
         buf_deinit(&frame);
     }
 }
