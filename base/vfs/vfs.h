@@ -35,6 +35,8 @@ struct vfs {
                    size_t *count);
     int (*sync)(void *context, struct vfs_file *file); /* fdatasync: data and size durable */
     int (*truncate)(void *context, struct vfs_file *file, uint64_t size);
+    /* Extends the file with zeros and reserves its disk space, without writing it. */
+    int (*allocate)(void *context, struct vfs_file *file, uint64_t size);
     int (*size)(void *context, struct vfs_file *file, uint64_t *size);
     int (*rename)(void *context, const char *from, const char *to);
     int (*remove)(void *context, const char *path);           /* a file */

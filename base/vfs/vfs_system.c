@@ -188,6 +188,15 @@ static int system_truncate(void *context, struct vfs_file *file, uint64_t size)
     return failed != 0 ? error_of("truncate", file->path, errno) : 0;
 }
 
+static int system_allocate(void *, struct vfs_file *file, uint64_t size)
+{
+    int failed;
+    do {
+        failed = posix_fallocate(file->descriptor, 0, (off_t)size);
+    } while (failed == EINTR);
+    return failed != 0 ? error_of("allocate", file->path, failed) : 0;
+}
+
 static int system_size(void *context, struct vfs_file *file, uint64_t *size)
 {
     (void)context;
@@ -371,6 +380,7 @@ const struct vfs *vfs_system(void)
         .read_at = system_read_at,
         .sync = system_sync,
         .truncate = system_truncate,
+        .allocate = system_allocate,
         .size = system_size,
         .rename = system_rename,
         .remove = system_remove,

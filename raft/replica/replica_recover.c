@@ -472,6 +472,7 @@ int replica__recover(struct replica *replica, const struct replica_options *opti
     r->wal_options = wal_options_default();
     r->wal_options.segment_bytes = options->segment_bytes;
     r->wal_options.prewrite = options->prewrite_segments;
+    r->wal_options.shares_syncs = options->shared_log != NULL;
     r->wal_options.entry_checksum = attached_log_checksum;
     uint64_t free_at_once = options->flush_log_bytes / options->segment_bytes + 1;
     r->wal_options.recycled_max = free_at_once > REPLICA_LOG_RECYCLED_MAX ? REPLICA_LOG_RECYCLED_MAX

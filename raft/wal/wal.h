@@ -31,6 +31,7 @@ struct wal_options {
     uint32_t recycled_max;
     uint64_t entry_bytes_max; /* larger records are refused (write) and taken as damage (read) */
     bool prewrite;            /* false in the simulator */
+    bool shares_syncs;        /* it is expected to use a shared log, and so to sync itself rarely */
     /* For the segments' salts; 0: from the system. A simulator must give another seed at every
      * open, because a salt that comes twice does not protect. */
     uint64_t seed;
@@ -99,7 +100,7 @@ int wal_mark(struct wal *wal) MUST_USE;
  * whenever wal_stats says spare_count < spare_segments. wal_write takes a ready spare, and makes a
  * file that grows when there is none. Thread-safe. An error (ERR_NO_SPACE above all) is not final:
  * the log itself is untouched.
- * Makes no files while its own recent syncs average more than 256 KiB, as they do if it shares most. */
+ * While its own syncs average more than 256 KiB, a file only reserves its space. */
 int wal_prepare_spares(struct wal *wal) MUST_USE;
 
 /* Forgets everything and starts after `position`, because a snapshot was installed; durable and

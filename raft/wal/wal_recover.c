@@ -191,6 +191,7 @@ static struct wal *wal_create(const struct vfs *vfs, const char *dir,
     wal->options.segment_bytes =
         (options->segment_bytes + WAL_FILE_ALIGN_BYTES - 1) & ~(uint64_t)(WAL_FILE_ALIGN_BYTES - 1);
     wal->next_spare_number = 1;
+    wal->sync_bytes_mean = options->shares_syncs ? wal->options.segment_bytes : 0;
     rng_init(&wal->rng, options->seed != 0 ? options->seed : rng_seed_from_system());
     pthread_mutex_init(&wal->lock, NULL);
     pthread_mutex_init(&wal->sharing.lock, NULL);

@@ -107,8 +107,17 @@ int wal__write_zeroes(const struct vfs *vfs, struct vfs_file *file, uint64_t fro
     return error;
 }
 
-/* A file of this size under `name`, its blocks there when prewriting, and synced. gives *out. */
-static int wal_file_make(struct wal *wal, const char *name, uint64_t file_bytes, bool prewrite,
+/* Prewriting saves a metadata update in each sync, but writes every byte twice. */
+static bool wal_syncs_are_large(struct wal *wal)
+{
+    pthread_mutex_lock(&wal->lock);
+    bool large = wal->sync_bytes_mean > LARGE_SYNC_BYTES;
+    pthread_mutex_unlock(&wal->lock);
+    return large;
+}
+
+/* A file of this size under `name`. With `reserves`, it has its disk space and is synced. gives *out. */
+static int wal_file_make(struct wal *wal, const char *name, uint64_t file_bytes, bool reserves,
                          struct vfs_file **out)
 {
     const struct vfs *vfs = wal->vfs;
@@ -122,12 +131,14 @@ static int wal_file_make(struct wal *wal, const char *name, uint64_t file_bytes,
     if (error != 0) {
         return error;
     }
-    if (prewrite) {
-        error = wal__write_zeroes(vfs, file, 0, file_bytes, WAL_PREWRITE_SYNC_BYTES);
-    } else {
+    if (!reserves) {
         error = vfs->truncate(vfs->context, file, file_bytes);
+    } else if (wal_syncs_are_large(wal)) {
+        error = vfs->allocate(vfs->context, file, file_bytes);
+    } else {
+        error = wal__write_zeroes(vfs, file, 0, file_bytes, WAL_PREWRITE_SYNC_BYTES);
     }
-    if (error == 0 && prewrite) {
+    if (error == 0 && reserves) {
         error = vfs->sync(vfs->context, file);
     }
     if (error != 0) {
@@ -357,15 +368,6 @@ static int wal_spare_make(struct wal *wal, uint64_t number)
     return error;
 }
 
-/* Prewriting saves a metadata update in each sync, but writes every byte twice. */
-static bool wal_syncs_are_large(struct wal *wal)
-{
-    pthread_mutex_lock(&wal->lock);
-    bool large = wal->sync_bytes_mean > LARGE_SYNC_BYTES;
-    pthread_mutex_unlock(&wal->lock);
-    return large;
-}
-
 int wal_prepare_spares(struct wal *wal)
 {
     int error = wal__failed(wal);
@@ -373,8 +375,7 @@ int wal_prepare_spares(struct wal *wal)
         error = wal_retired_recycle(wal);
     }
     uint64_t number;
-    while (error == 0 && !wal_syncs_are_large(wal) &&
-           wal_spare_reserve(wal, wal->options.spare_segments, &number)) {
+    while (error == 0 && wal_spare_reserve(wal, wal->options.spare_segments, &number)) {
         error = wal_spare_make(wal, number);
     }
     return error;

@@ -530,6 +530,7 @@ static struct fake_vfs *fake_vfs_create_over(uint64_t seed, struct fake_node *ro
         .read_at = fake_read_at,
         .sync = fake_sync,
         .truncate = fake_truncate,
+        .allocate = fake_truncate, /* it has no sparse files */
         .size = fake_size,
         .rename = fake_rename,
         .remove = fake_remove,

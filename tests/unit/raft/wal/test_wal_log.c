@@ -563,30 +563,45 @@ static void test_no_space_for_spares_does_not_harm_the_log(void **state)
     fixture_close(&fixture);
 }
 
-static uint32_t spares_after_syncs_of(struct wal *wal, struct bytes data)
+/* The writes that two spares take after syncs of this size. */
+static uint64_t spare_writes(bool shares_syncs, size_t sync_count, size_t sync_bytes)
 {
-    struct wal_stats stats;
-    for (int i = 0; i < 10; i++) {
-        wal_stats(wal, &stats);
+    static const uint8_t data[512 * 1024];
+    struct fake_vfs *fake = fake_vfs_create(1);
+    struct wal_options options = wal_options_default();
+    options.segment_bytes = 8 * 1024 * 1024;
+    options.spare_segments = options.recycled_max = 2;
+    options.shares_syncs = shares_syncs;
+    struct wal *wal;
+    struct wal_recovery recovery;
+    char why[WAL_TEST_WHY_BYTES];
+    assert_int_equal(vfs_make_dirs(fake_vfs_vfs(fake), "/wal"), 0);
+    assert_int_equal(
+        wal_open(fake_vfs_vfs(fake), "/wal", &options, NULL, 0, &wal, &recovery, why, sizeof(why)), 0);
+    wal_recovery_free(&recovery);
+    for (size_t i = 0; i < sync_count; i++) {
         struct raft_entry entry = {
-            .position = {stats.last.index + 1, 1}, .kind = RAFT_ENTRY_NOOP, .data = data};
+            .position = {i + 1, 1}, .kind = RAFT_ENTRY_NOOP, .data = bytes_of(data, sync_bytes)};
         assert_int_equal(wal_write(wal, &(struct wal_append){.entries = &entry, .entry_count = 1}),
                          0);
         assert_int_equal(wal_sync(wal), 0);
     }
+    uint64_t before = fake_vfs_count(fake, FAKE_WRITE);
     assert_int_equal(wal_prepare_spares(wal), 0);
-    wal_stats(wal, &stats);
-    return stats.spare_count;
+    uint64_t count = fake_vfs_count(fake, FAKE_WRITE) - before;
+    assert_true(fake_vfs_space_used(fake) >= 3 * options.segment_bytes);
+    wal_close(wal);
+    fake_vfs_destroy(fake);
+    return count;
 }
 
-static void test_no_spares_are_made_while_syncs_are_large(void **state)
+static void test_spares_are_prewritten_only_for_small_own_syncs(void **state)
 {
     (void)state;
-    static const uint8_t data[512 * 1024];
-    struct fixture fixture = fixture_open();
-    assert_int_equal(spares_after_syncs_of(fixture.wal, bytes_of(data, sizeof(data))), 0);
-    assert_int_equal(spares_after_syncs_of(fixture.wal, bytes_of(data, 100)), 2);
-    fixture_close(&fixture);
+    assert_int_equal(spare_writes(false, 10, 512 * 1024), 0);
+    assert_int_not_equal(spare_writes(false, 10, 100), 0);
+    assert_int_equal(spare_writes(true, 10, 100), 0);
+    assert_int_not_equal(spare_writes(true, 40, 100), 0);
 }
 
 static void test_spare_ready_is_taken_without_making_one(void **state)
@@ -703,7 +718,7 @@ int main(void)
         cmocka_unit_test(test_failed_sync_is_final_and_never_retried),
         cmocka_unit_test(test_no_space_is_final_and_a_restart_recovers),
         cmocka_unit_test(test_no_space_for_spares_does_not_harm_the_log),
-        cmocka_unit_test(test_no_spares_are_made_while_syncs_are_large),
+        cmocka_unit_test(test_spares_are_prewritten_only_for_small_own_syncs),
         cmocka_unit_test(test_spare_ready_is_taken_without_making_one),
         cmocka_unit_test(test_segments_that_fall_free_at_once_are_all_used_again),
         cmocka_unit_test(test_prewritten_spares_are_zeroes_to_recovery),
