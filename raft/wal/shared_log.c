@@ -247,10 +247,9 @@ static int make_self_contained(struct shared_log *log, struct wal *wal)
     if (wal->sharing.has_failed_sync || log->has_failed_checkpoint) {
         return ERR_IO;
     }
+    /* Also bytes that were never acknowledged: a checkpoint could write them after a restart. */
     int error = shared_log__flush(wal);
-    if (!wal->sharing.owes_sync) {
-        error = 0; /* no deferred byte was acknowledged */
-    } else if (error == 0 && !MUTANT(shared_close_not_synced)) {
+    if (error == 0 && wal->sharing.owes_sync && !MUTANT(shared_close_not_synced)) {
         error = wal->vfs->sync(wal->vfs->context, wal__active(wal)->file);
         if (error == 0 && wal__failed(wal) == 0) {
             error = wal__write_mark(wal);

@@ -175,6 +175,19 @@ static void test_shared_deferred_write_that_fails_at_close_is_replayed(void **st
     expect_survival(fleet);
 }
 
+/* A checkpoint in progress would otherwise write those bytes over the restarted log's. */
+static void test_shared_unacknowledged_write_that_fails_at_close_ends_checkpoints(void **state)
+{
+    struct fleet *fleet = *state;
+    assert_int_equal(fleet_write(fleet, FLEET_SLOW), 0);
+    assert_int_equal(wal_sync(fleet->logs[FLEET_SLOW].wal), 0);
+    assert_int_equal(fleet_write(fleet, FLEET_SLOW), 0);
+    fake_vfs_fail(fleet->fake, FAKE_WRITE, 1, ERR_NO_SPACE);
+    fleet_close_log(fleet, FLEET_SLOW);
+    assert_false(shared_log_is_available(fleet->shared));
+    assert_int_equal(fleet_open_log(fleet, FLEET_SLOW), 0);
+}
+
 static void test_shared_marker_corrupt_affects_only_its_log(void **state)
 {
     struct fleet *fleet = *state;
@@ -457,6 +470,7 @@ int main(void)
         TEST(test_shared_deferred_entries_can_be_read),
         TEST(test_shared_deferred_write_that_fails_at_close_is_replayed),
         TEST(test_shared_deferred_write_that_fails_in_a_checkpoint_keeps_the_records),
+        TEST(test_shared_unacknowledged_write_that_fails_at_close_ends_checkpoints),
         TEST(test_shared_marker_corrupt_affects_only_its_log),
         TEST(test_shared_data_directory_can_be_moved),
         TEST(test_shared_log_is_found_through_a_symbolic_link),
