@@ -101,6 +101,20 @@ class Host(NodesTest):
                     return [group for group in GROUPS if any(metric(machine, "follower_read_total", group) for machine in machines)]
                 self.assertEqual(len(wait_for(counting_groups, "a follower counts the get")), 1)
 
+    def test_GroupsShareReadConfirmations(self):
+        with self.cluster() as cluster:
+            machines = create(cluster)
+            rows = {f"row/{number}": str(number) for number in range(40)}
+            self.assertEqual(machines.pop().stop(), 0)  # so that one host leads two groups
+            with cluster.connect(reads="leader") as db:
+                db.put_many(rows)
+
+                def saves_heartbeats() -> bool:
+                    for _ in range(20):
+                        self.assertEqual([str(row) for row in db.get_many(rows)], list(rows.values()))
+                    return any(metric(machine, "raft_heartbeats_saved_total", group) for machine in machines for group in GROUPS)
+                wait_for(saves_heartbeats, "one group's heartbeat confirms another's reads")
+
     def test_KilledHostRestarts(self):
         with self.cluster() as cluster:
             machines = create(cluster)
