@@ -315,7 +315,7 @@ struct raft_core *replica_core(const struct replica *replica)
 void replica_peer_closed(struct replica *replica, uint64_t peer)
 {
     if (!replica->dead) {
-        replica__confirm_reset(replica);
+        replica__confirm_forget(replica, peer);
         replica__peer_gone(replica, peer);
         raft_core_peer_closed(replica->core, peer);
     }
@@ -324,7 +324,7 @@ void replica_peer_closed(struct replica *replica, uint64_t peer)
 void replica_unreachable(struct replica *replica, uint64_t peer)
 {
     if (!replica->dead) {
-        replica__confirm_reset(replica);
+        replica__confirm_forget(replica, peer);
         raft_core_unreachable(replica->core, peer);
     }
 }

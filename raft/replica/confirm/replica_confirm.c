@@ -68,12 +68,21 @@ static void end_wait(struct replica *replica, struct confirm_follower *follower)
     }
 }
 
+void replica__confirm_forget(struct replica *replica, uint64_t id)
+{
+    struct confirm_follower *follower = find_follower(&replica->confirm, id);
+    if (follower != nullptr) {
+        end_wait(replica, follower);
+        end_probe(replica, follower, 0);
+        follower->peer = (struct confirm_peer){};
+    }
+}
+
 void replica__confirm_reset(struct replica *replica)
 {
     struct replica_confirm *confirm = &replica->confirm;
     for (uint32_t i = 0; i < confirm->follower_count; i++) {
-        end_wait(replica, &confirm->followers[i]);
-        end_probe(replica, &confirm->followers[i], 0);
+        replica__confirm_forget(replica, confirm->followers[i].id);
     }
     confirm->follower_count = 0;
 }

@@ -42,7 +42,8 @@ bool replica__confirm_holds(struct replica *replica, const struct raft_message *
 /* For each message that the core has taken. */
 void replica__confirm_receive(struct replica *replica, const struct msg_frame *frame,
                               const struct raft_message *message);
-/* Forgets all followers, and sends the heartbeats that it held back. */
+/* Forgets the epoch of one follower or of all, and sends the heartbeats that it held back. */
+void replica__confirm_forget(struct replica *replica, uint64_t id);
 void replica__confirm_reset(struct replica *replica);
 void replica__confirm_deinit(struct replica *replica);
 
