@@ -108,7 +108,8 @@ void world_read(struct world *world)
 {
     for (uint32_t i = 0; i < world->options.group_count * HARNESS_HOST_COUNT; i++) {
         const struct world_group *group = &world->groups[i / HARNESS_HOST_COUNT];
-        const struct read read = {group->harness, i % HARNESS_HOST_COUNT, group->acknowledged_index};
+        const struct read read = {group->harness, i % HARNESS_HOST_COUNT,
+                                  group->acknowledged_index};
         const struct replica *replica = harness_replica(read.harness, read.host);
         if (replica != nullptr && replica_leads(replica)) {
             harness_read(read.harness, read.host, check_read, mem_dup(&read, sizeof(read)));
