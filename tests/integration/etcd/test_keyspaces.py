@@ -174,12 +174,14 @@ class Keyspaces(KeyspaceTest):
 
     def test_a_revocation_keeps_exactly_the_acknowledged_writes(self):
         files = self.create("busy")
-        writer, reader = self.connect(files), self.connect(self.create("busy", "--read-only"), 2)
+        reader = self.connect(self.create("busy", "--read-only"), 2)
+        # A refusal closes its connection, so another writer's call on it could fail with GOAWAY instead.
+        writers = [self.connect(files) for _ in range(4)]
         acknowledged = []
 
         def write(number):
             for key in (b"%d/%d" % (number, i) for i in range(20000)):
-                if error := failure(writer.Put, key=key):
+                if error := failure(writers[number].Put, key=key):
                     return error
                 acknowledged.append(key)
             return ""
