@@ -7,32 +7,7 @@
 
 #define SHARED_MARKER_NAME   "shared"  /* in the directory of a dependent log */
 #define SHARED_MEMBER_SUFFIX ".member" /* in that of the shared log, after the token */
-
-enum { SHARED_DEFERRED_BYTES_MAX = 64 * 1024 };
-
-/* ---- shared_file.c ---- */
-
-/* A second descriptor of a log's active segment, for deferred writes and checkpoints. The kernel
- * reports a write-back error once to each descriptor, so neither the log nor a checkpoint can hide
- * one from the other. */
-struct shared_file {
-    const struct vfs *vfs;
-    struct vfs_file *file;
-    /* Under the shared log's lock. */
-    uint32_t ref_count;
-    bool is_dirty; /* it has records that no checkpoint has begun to cover */
-
-    pthread_mutex_t lock; /* guards the rest; held during a write */
-    struct buf deferred;
-    uint64_t deferred_at;
-};
-
-/* Usually defers the write, which must overlap the end of the last one. Owner thread. */
-int shared_file_write(struct shared_file *file, uint64_t offset, struct bytes bytes) MUST_USE;
-/* After an error, the bytes stay deferred. Any thread, as is the next. */
-int shared_file_flush(struct shared_file *file) MUST_USE;
-/* Flushes the log's file, if it has one. */
-int shared_log__flush(struct wal *wal) MUST_USE;
+#define SHARED_BOOT_ID_PATH  "/proc/sys/kernel/random/boot_id"
 
 /* ---- shared_log.c ---- */
 
@@ -43,8 +18,12 @@ void shared_log__leave(struct wal *wal);
 
 /* ---- shared_replay.c ---- */
 
-/* For wal_open: makes the log in `dir` self-contained if it has a marker. */
-int shared_log__replay_one(const struct vfs *vfs, const char *dir, char *why,
+/* For wal_open: makes the log in `dir` self-contained if it has a marker.
+ *
+ * Until the machine restarts, the page cache has all of a log's writes, so a shared log that is
+ * missing or corrupt is no error. *has_marker is then true: the caller must sync the log, and then
+ * remove the marker. */
+int shared_log__replay_one(const struct vfs *vfs, const char *dir, bool *has_marker, char *why,
                            size_t why_size) MUST_USE;
 /* Durably. A marker or directory that is missing is fine. */
 int shared_log__remove_marker(const struct vfs *vfs, const char *dir) MUST_USE;
@@ -53,7 +32,8 @@ int shared_log__remove_marker(const struct vfs *vfs, const char *dir) MUST_USE;
 
 /* The contents of a marker or a member file. Each names the directory of the other. */
 struct shared_link {
-    uint64_t token; /* random; identifies one period of one log's dependence */
+    uint64_t token;       /* random; identifies one period of one log's dependence */
+    bool is_of_this_boot; /* the machine has not restarted since the file was written */
     char dir[VFS_PATH_BYTES_MAX];
 };
 

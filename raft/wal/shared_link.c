@@ -8,9 +8,24 @@
 #include <stdio.h>
 #include <string.h>
 
-static const char magic[8] = {'S', 'K', 'V', 'L', 'I', 'N', 'K', '2'};
+static const char magic[8] = {'S', 'K', 'V', 'L', 'I', 'N', 'K', '1'};
 
-enum { CHECKSUM_AT = 8, TOKEN_AT = 12, PATH_AT = 20 };
+enum { BOOT_ID_BYTES = 36 };
+enum { CHECKSUM_AT = 8, TOKEN_AT = 12, BOOT_AT = 20, PATH_AT = BOOT_AT + BOOT_ID_BYTES };
+
+/* Zeros if the kernel does not provide it. */
+static void read_boot_id(const struct vfs *vfs, uint8_t out[BOOT_ID_BYTES])
+{
+    struct vfs_file *file;
+    size_t count = 0;
+    if (vfs->open(vfs->context, SHARED_BOOT_ID_PATH, VFS_READ, &file) == 0) {
+        count = vfs->read_at(vfs->context, file, 0, out, BOOT_ID_BYTES, &count) == 0 ? count : 0;
+        (void)vfs->close(vfs->context, file);
+    }
+    if (count != BOOT_ID_BYTES) {
+        memset(out, 0, BOOT_ID_BYTES);
+    }
+}
 
 static bool starts_with_parent(const char *path)
 {
@@ -86,6 +101,9 @@ int shared_link_write(const struct vfs *vfs, const char *dir, const char *name, 
     buf_append(&file, magic, sizeof(magic));
     put_u32(&file, 0);
     put_u64(&file, token);
+    uint8_t boot_id[BOOT_ID_BYTES];
+    read_boot_id(vfs, boot_id);
+    buf_append(&file, boot_id, sizeof(boot_id));
     int error = shared_link_normalize(dir, from);
     error = error != 0 ? error : shared_link_normalize(target, to);
     error = error != 0 ? error : put_relative_path(&file, from, to);
@@ -136,6 +154,10 @@ int shared_link_read(const struct vfs *vfs, const char *dir, const char *name,
     }
     if (error == 0) {
         out->token = load_u64(file.data + TOKEN_AT);
+        uint8_t boot_id[BOOT_ID_BYTES];
+        read_boot_id(vfs, boot_id);
+        out->is_of_this_boot =
+            boot_id[0] != 0 && memcmp(boot_id, file.data + BOOT_AT, sizeof(boot_id)) == 0;
         put_u8(&file, 0);
         error = resolve(vfs, dir, (const char *)file.data + PATH_AT, out->dir);
     }

@@ -25,6 +25,14 @@ METRIC(shared_log_checkpoint_count, COUNTER, "checkpoints of the shared log")
 
 enum { SEGMENT_BYTES_DEFAULT = 8 * 1024 * 1024, RECORD_TERM = 1, WHY_BYTES = 1024 };
 
+/* The checkpoints' own descriptor of a log's active segment. The kernel reports a write-back error
+ * once to each descriptor, so neither the log nor a checkpoint can hide one from the other. */
+struct shared_file {
+    struct vfs_file *file;
+    uint32_t ref_count;
+    bool is_dirty; /* it has records that no checkpoint has begun to cover */
+};
+
 struct shared_files {
     ARRAY(struct shared_file *) list;
 };
@@ -79,8 +87,6 @@ static void file_unref(struct shared_log *log, struct shared_file *file)
     pthread_mutex_unlock(&log->lock);
     if (is_last) {
         (void)log->options.vfs->close(log->options.vfs->context, file->file);
-        buf_deinit(&file->deferred);
-        pthread_mutex_destroy(&file->lock);
         free(file);
     }
 }
@@ -138,11 +144,6 @@ static int checkpoint(struct shared_log *log)
     }
     int sync_error = 0;
     for (size_t i = 0; i < dirty.list.count; i++) {
-        int write_error =
-            MUTANT(shared_checkpoint_not_flushed) ? 0 : shared_file_flush(dirty.list.items[i]);
-        if (write_error != 0) {
-            disable(log, "checkpoint", err_text(write_error));
-        }
         if (sync_error == 0 && !MUTANT(shared_checkpoint_not_synced)) {
             sync_error = vfs->sync(vfs->context, dirty.list.items[i]->file);
             log->has_failed_checkpoint = sync_error != 0;
@@ -216,14 +217,9 @@ static void open_active_segment(struct shared_log *log, struct wal *wal)
         wal->vfs->open(wal->vfs->context, path, VFS_READ | VFS_WRITE, &opened) != 0) {
         return;
     }
-    struct shared_file *former = wal->sharing.file; /* synced when the next segment began */
-    struct shared_file *file = mem_alloc(sizeof(*file));
-    *file = (struct shared_file){.vfs = wal->vfs, .file = opened, .ref_count = 1};
-    pthread_mutex_init(&file->lock, nullptr);
-    pthread_mutex_lock(&wal->sharing.lock);
-    wal->sharing.file = file;
-    pthread_mutex_unlock(&wal->sharing.lock);
-    file_unref(log, former);
+    file_unref(log, wal->sharing.file); /* that segment was synced when the next one began */
+    wal->sharing.file = mem_alloc(sizeof(struct shared_file));
+    *wal->sharing.file = (struct shared_file){.file = opened, .ref_count = 1};
     wal->sharing.sequence = sequence;
     /* Without its copy, the log must sync what it wrote before the descriptor was open. That sync
      * also covers the segment's header, and seals the previous segment. */
@@ -247,9 +243,8 @@ static int make_self_contained(struct shared_log *log, struct wal *wal)
     if (wal->sharing.has_failed_sync || log->has_failed_checkpoint) {
         return ERR_IO;
     }
-    /* Also bytes that were never acknowledged: a checkpoint could write them after a restart. */
-    int error = shared_log__flush(wal);
-    if (error == 0 && wal->sharing.owes_sync && !MUTANT(shared_close_not_synced)) {
+    int error = 0;
+    if (wal->sharing.owes_sync && !MUTANT(shared_close_not_synced)) {
         error = wal->vfs->sync(wal->vfs->context, wal__active(wal)->file);
         if (error == 0 && wal__failed(wal) == 0) {
             error = wal__write_mark(wal);

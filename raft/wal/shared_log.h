@@ -1,7 +1,7 @@
 /* The **shared log** makes the logs of several replicas durable with one sync.
  *
- * A commit copies the groups that are not durable yet into the shared log, and syncs only that. Each
- * log still writes them to its own segment, but later. A log **depends** on the shared log from
+ * Each log still writes every group to its own segment. A commit copies the groups that are not
+ * durable yet into the shared log, and syncs only that. A log **depends** on the shared log from
  * its first commit until wal_close, and has a marker file for that time. wal_open replays the
  * copies if it finds the marker. See "Shared log" in wal_format.md.
  *

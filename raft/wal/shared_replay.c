@@ -206,15 +206,21 @@ static int replay_marked(struct replay *replay, const char *dir, uint64_t token)
     return replay_dependents(replay);
 }
 
-int shared_log__replay_one(const struct vfs *vfs, const char *dir, char *why, size_t why_size)
+int shared_log__replay_one(const struct vfs *vfs, const char *dir, bool *has_marker, char *why,
+                           size_t why_size)
 {
     struct shared_link marker = {};
+    *has_marker = false;
     int error = shared_link_read(vfs, dir, SHARED_MARKER_NAME, &marker);
     if (error == ERR_NOT_FOUND) {
         return 0;
     }
     struct replay replay = {.vfs = vfs, .dir = marker.dir};
     error = error != 0 ? error : replay_marked(&replay, dir, marker.token);
+    if (error == ERR_CORRUPT && marker.is_of_this_boot) {
+        *has_marker = true;
+        error = 0;
+    }
     if (error != 0) {
         (void)snprintf(why, why_size,
                        "%s/" SHARED_MARKER_NAME

@@ -71,7 +71,7 @@ struct wal_recovery {
  * ERR_CORRUPT: `why` then says which file, which offset and what to do, and nothing was changed.
  *
  * If the log depends on a shared log (shared_log.h), its records are replayed first. A shared log
- * that is missing, corrupt or another one is ERR_CORRUPT. */
+ * that is missing, corrupt or another one is ERR_CORRUPT if the machine has restarted since. */
 int wal_open(const struct vfs *vfs, const char *dir, const struct wal_options *options,
              const struct raft_membership *bootstrap, uint64_t tail_bytes_max, struct wal **out,
              struct wal_recovery *recovery, char *why, size_t why_size) MUST_USE;

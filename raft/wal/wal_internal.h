@@ -47,7 +47,6 @@ struct wal_spare {
 struct wal_sharing {
     struct shared_log *log; /* NULL: it has never been added to one */
     uint64_t token;
-    pthread_mutex_t lock; /* held to replace `file`, and while another thread uses it */
     struct shared_file *file;
     uint64_t sequence; /* of that file's segment; 0: none */
     /* Empty, or space for a header and copies of groups after durable_to. It may lack some. */

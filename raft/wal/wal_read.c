@@ -1,7 +1,7 @@
 /* Reading entries back. One reader thread, beside the owner. The lock is held only to look up where
  * to read and to count the segment; the bytes behind a published end never change while the segment
  * is counted. */
-#include "raft/wal/shared_internal.h"
+#include "raft/wal/wal_internal.h"
 
 #include "base/assert.h"
 #include "base/codec.h"
@@ -211,7 +211,7 @@ static int wal_walk_run(struct wal_reading *reading, struct wal_walk *walk, bool
 {
     wal__stream_seek(&reading->stream, walk->segment->file);
     uint64_t until = walk->until < reading->to_max ? walk->until : reading->to_max;
-    int error = MUTANT(shared_read_not_flushed) ? 0 : shared_log__flush(reading->wal);
+    int error = 0;
     while (error == 0 && !*full && reading->next <= until) {
         if (walk->offset > walk->limit || walk->limit - walk->offset < WAL_RECORD_HEADER_BYTES) {
             return wal_read_corrupt(reading, walk, "entry missing");

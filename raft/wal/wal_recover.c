@@ -194,7 +194,6 @@ static struct wal *wal_create(const struct vfs *vfs, const char *dir,
     wal->sync_bytes_mean = options->shares_syncs ? wal->options.segment_bytes : 0;
     rng_init(&wal->rng, options->seed != 0 ? options->seed : rng_seed_from_system());
     pthread_mutex_init(&wal->lock, NULL);
-    pthread_mutex_init(&wal->sharing.lock, NULL);
     return wal;
 }
 
@@ -218,7 +217,6 @@ void wal_close(struct wal *wal)
     wal_index_deinit(&wal->index);
     buf_deinit(&wal->staging);
     pthread_mutex_destroy(&wal->lock);
-    pthread_mutex_destroy(&wal->sharing.lock);
     ARRAY_DEINIT(&wal->segments);
     ARRAY_DEINIT(&wal->retired);
     free(wal->dir);
@@ -283,13 +281,18 @@ static int wal_opening_run(struct wal_opening *opening, const struct raft_member
     struct wal *wal = opening->wal;
     struct wal_base base;
     bool found = false;
-    int error = shared_log__replay_one(wal->vfs, wal->dir, opening->why, opening->why_size);
+    bool has_marker;
+    int error =
+        shared_log__replay_one(wal->vfs, wal->dir, &has_marker, opening->why, opening->why_size);
     if (error == 0) {
         error = wal_opening_read(opening, tail_bytes_max, &base, &found);
     }
     if (error == 0) {
         error = found ? wal__opening_settle(opening, base.first_sequence)
                       : wal_opening_fresh(opening, bootstrap);
+    }
+    if (error == 0 && has_marker) {
+        error = shared_log__remove_marker(wal->vfs, wal->dir);
     }
     return error == 0 ? wal_opening_tell(opening, !found, recovery) : error;
 }

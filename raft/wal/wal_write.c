@@ -4,7 +4,7 @@
  * Invariants, between calls:
  *   1. WAL_SEGMENT_DATA_AT <= durable_to <= active.end <= active.file_bytes - WAL_TAIL_BYTES;
  *   2. every segment but the active one is synced up to its end;
- *   3. the bytes at active.end are a mark or zeroes, once deferred writes are flushed;
+ *   3. the bytes at active.end are a mark or zeroes;
  *   4. `failed` is never cleared. */
 #include "raft/wal/shared_internal.h"
 
@@ -73,22 +73,12 @@ static uint64_t wal_writer_at(const struct wal_group_writer *writer)
     return writer->staged_at + writer->wal->staging.size;
 }
 
-static int wal_writer_put(const struct wal_group_writer *writer, struct bytes bytes)
-{
-    struct wal *wal = writer->wal;
-    if (!writer->flushed && wal->sharing.sequence == wal__active(wal)->header.sequence) {
-        return shared_file_write(wal->sharing.file, writer->staged_at, bytes);
-    }
-    int error = shared_log__flush(wal);
-    return error != 0 ? error
-                      : wal->vfs->write_at(wal->vfs->context, writer->file, writer->staged_at, bytes);
-}
-
 static void wal_writer_flush(struct wal_group_writer *writer)
 {
     struct buf *staging = &writer->wal->staging;
     if (writer->error == 0 && staging->size > 0) {
-        writer->error = wal_writer_put(writer, buf_view(staging));
+        writer->error = writer->wal->vfs->write_at(writer->wal->vfs->context, writer->file,
+                                                   writer->staged_at, buf_view(staging));
         metric_add(&wal_write_bytes, staging->size);
     }
     writer->staged_at += staging->size;
@@ -281,11 +271,7 @@ void wal__advance_durable(struct wal *wal)
 static int wal_active_sync(struct wal *wal)
 {
     const struct wal_segment *active = wal__active(wal);
-    int error = MUTANT(shared_sync_not_flushed) ? 0 : shared_log__flush(wal);
-    if (error != 0) {
-        return error;
-    }
-    error = MUTANT(wal_append_not_synced) ? 0 : wal->vfs->sync(wal->vfs->context, active->file);
+    int error = MUTANT(wal_append_not_synced) ? 0 : wal->vfs->sync(wal->vfs->context, active->file);
     if (error != 0 && wal->sharing.owes_sync) {
         shared_log__sync_failed(wal);
     }

@@ -154,7 +154,7 @@ nodes_tests(integration test_names.py Names ReusedUser ReusedRedisNames TenantSe
 nodes_tests(integration test_fitness.py Fitness FullDisksWithOwnReserve)
 nodes_tests(integration test_faults.py Faults GatewaysAndZones SettingsAuditAndBackups PortsCollide)
 nodes_tests(integration test_recovery.py Recovery OneSurvivor)
-nodes_tests(integration test_fencing.py Fencing SurvivorWasDeclaredDead)
+nodes_tests(integration test_fencing.py Fencing SurvivorWasDeclaredDead SupersededCopyWithLiveControllers)
 nodes_tests(integration test_host.py Host CorruptReplicaStopsAlone SharedLogRestoresLostPages EachReplicaHasItsCounters
     GroupsShareReadConfirmations)
 nodes_tests(full test_host.py Host KilledHostRestarts CrashingReplicaIsIsolated)
@@ -172,7 +172,7 @@ nodes_tests(full test_firewalls.py Firewalls BlockedReplicaPortsOfControllerLead
     CutLinkToControllerLeader RejectedReplicaPorts)
 nodes_tests(full test_fencing.py Fencing SurvivorAndCaReplaced SurvivorIsNoNeighbor FencingWithOwnCa
     OnlyAuthenticRecords BothSidesRecovered ChosenSurvivorDies UnreportedRecoveryIsRepeated OnlyFencedMachinesRemain
-    SupersededCopyWithLiveControllers MovedSurvivorWithoutController AbandonedGroupReturns RecoveryAfterExpiry
+    MovedSurvivorWithoutController AbandonedGroupReturns RecoveryAfterExpiry
     LostAddressInAnotherCluster)
 nodes_tests(full test_host_names.py HostNames HostsFileWithoutDns ListenerOnLoopbackName AddedMachineByHostName
     AccessKeyStaysOffThePlaintextNetwork)

@@ -373,23 +373,16 @@ static void test_shared_not_used_for_a_large_write(void **state)
     close_host(&host);
 }
 
-/* It shares the sync, but is too large for its write to the replica's own log to be deferred. */
-static void put_undeferred(struct slot *slot, int *answer)
-{
-    static const uint8_t value[70 * 1024];
-    put(slot, bytes_of(value, sizeof(value)), answer);
-}
-
 static void test_shared_failed_replica_does_not_stop_the_others(void **state)
 {
     (void)state;
     struct host host;
     int answers[2];
     open_host(&host, NODE_LEVEL_V0_5);
-    put_undeferred(&host.slots[0], &answers[0]);
+    put_small(&host.slots[0], &answers[0]);
     put_small(&host.slots[2], &answers[1]);
     exchange(&host);
-    fake_vfs_fail(host.disk, FAKE_WRITE, 3, ERR_IO); /* after the leader's flush and its write */
+    fake_vfs_fail(host.disk, FAKE_WRITE, 2, ERR_IO);
     run_until_quiet(&host);
     for (size_t i = 0; i < SLOT_COUNT; i++) {
         assert_int_equal(host.slots[i].has_failed, i == 1);
@@ -416,7 +409,7 @@ static void test_failed_replica_answers_everything_when_stopped(void **state)
     replica_read(leader->replica, store_error, &reads[0]);
     exchange(&host);
     assert_int_equal(leader->jobs[REPLICA_APPLY].list.count, 2);
-    put_undeferred(leader, &written);
+    put_small(leader, &written);
     exchange(&host);
     put_small(leader, &gathered);
     replica_read(leader->replica, store_error, &reads[1]);

@@ -52,14 +52,14 @@ static void remove_tree(struct fleet *fleet, const char *path)
     assert_int_equal(fleet->vfs->remove_tree(fleet->vfs->context, path), 0);
 }
 
-static void test_shared_commit_writes_only_the_shared_log_and_opens_nothing(void **state)
+static void test_shared_commit_writes_once_per_log_and_opens_nothing(void **state)
 {
     struct fleet *fleet = *state;
     uint64_t open_count = fake_vfs_count(fleet->fake, FAKE_OPEN);
     uint64_t step_count = fake_vfs_step_count(fleet->fake);
     assert_int_equal(fleet_round(fleet, SMALL), 1);
     assert_int_equal(fake_vfs_count(fleet->fake, FAKE_OPEN), open_count);
-    assert_int_equal(fake_vfs_step_count(fleet->fake) - step_count, 3); /* write, sync, mark */
+    assert_int_equal(fake_vfs_step_count(fleet->fake) - step_count, 2 + 3); /* write, sync, mark */
 }
 
 static void test_shared_commit_covers_earlier_writes_up_to_a_limit(void **state)
@@ -147,45 +147,30 @@ static void test_shared_log_corrupt_is_set_aside(void **state)
     expect_refusal(fleet, "was corrupt");
 }
 
-static void test_shared_log_is_needed_after_a_killed_process(void **state)
+static void boot(struct fleet *fleet, const char *id)
+{
+    assert_int_equal(vfs_make_dirs(fleet->vfs, "/proc/sys/kernel/random"), 0);
+    assert_int_equal(
+        vfs_write_atomic(fleet->vfs, "/proc/sys/kernel/random", "boot_id", bytes_of_string(id)), 0);
+}
+
+static void test_shared_log_is_needed_only_after_a_restart_of_the_machine(void **state)
 {
     struct fleet *fleet = *state;
+    boot(fleet, "11111111-1111-1111-1111-111111111111\n");
+    fleet_close(fleet);
+    fleet_open_shared(fleet);
+    fleet_open_logs(fleet);
+    for (size_t i = 0; i < 3; i++) {
+        (void)fleet_round(fleet, SMALL);
+    }
     fleet_crash(fleet, FAKE_CRASH_KEEP);
     remove_tree(fleet, FLEET_SHARED_DIR);
+    assert_true(fleet_has_marker(fleet, FLEET_MEDIUM));
+    assert_int_equal(fleet_open_log(fleet, FLEET_MEDIUM), 0);
+    assert_false(fleet_has_marker(fleet, FLEET_MEDIUM));
+    boot(fleet, "11111111-1111-1111-1111-111111111112\n");
     expect_refusal(fleet, "is missing");
-}
-
-static void test_shared_deferred_entries_can_be_read(void **state)
-{
-    const struct fleet_log *log = &((struct fleet *)*state)->logs[FLEET_SLOW];
-    struct raft_entry *entries;
-    size_t count;
-    assert_int_equal(wal_read(log->wal, 1, log->written, UINT64_MAX, &entries, &count), 0);
-    assert_int_equal(count, log->written);
-    wal_entries_free(entries, count);
-}
-
-static void test_shared_deferred_write_that_fails_at_close_is_replayed(void **state)
-{
-    struct fleet *fleet = *state;
-    fake_vfs_fail(fleet->fake, FAKE_WRITE, 1, ERR_NO_SPACE);
-    fleet_close_log(fleet, FLEET_SLOW);
-    assert_true(fleet_has_marker(fleet, FLEET_SLOW));
-    assert_int_equal(fleet_open_log(fleet, FLEET_SLOW), 0);
-    expect_survival(fleet);
-}
-
-/* A checkpoint in progress would otherwise write those bytes over the restarted log's. */
-static void test_shared_unacknowledged_write_that_fails_at_close_ends_checkpoints(void **state)
-{
-    struct fleet *fleet = *state;
-    assert_int_equal(fleet_write(fleet, FLEET_SLOW), 0);
-    assert_int_equal(wal_sync(fleet->logs[FLEET_SLOW].wal), 0);
-    assert_int_equal(fleet_write(fleet, FLEET_SLOW), 0);
-    fake_vfs_fail(fleet->fake, FAKE_WRITE, 1, ERR_NO_SPACE);
-    fleet_close_log(fleet, FLEET_SLOW);
-    assert_false(shared_log_is_available(fleet->shared));
-    assert_int_equal(fleet_open_log(fleet, FLEET_SLOW), 0);
 }
 
 static void test_shared_marker_corrupt_affects_only_its_log(void **state)
@@ -281,14 +266,14 @@ static void test_shared_wiped_log_gets_no_old_records(void **state)
 static void test_shared_log_write_error_makes_logs_sync_themselves(void **state)
 {
     struct fleet *fleet = *state;
-    fake_vfs_fail(fleet->fake, FAKE_WRITE, 2, ERR_NO_SPACE);
+    fake_vfs_fail(fleet->fake, FAKE_WRITE, 3, ERR_NO_SPACE);
     assert_int_equal(fleet_round(fleet, 1U << FLEET_SLOW), 1); /* the mark fails */
     assert_false(shared_log_is_available(fleet->shared));
     expect_survival(fleet);
 
     (void)fleet_round(fleet, SMALL);
     assert_int_equal(fleet_round(fleet, SMALL), 1);
-    fake_vfs_fail(fleet->fake, FAKE_WRITE, 1, ERR_NO_SPACE);
+    fake_vfs_fail(fleet->fake, FAKE_WRITE, 2, ERR_NO_SPACE);
     assert_int_equal(fleet_round(fleet, 1U << FLEET_MEDIUM), 1); /* the commit fails */
     assert_false(shared_log_is_available(fleet->shared));
     assert_int_equal(fleet->logs[FLEET_MEDIUM].acknowledged, fleet->logs[FLEET_MEDIUM].written);
@@ -325,8 +310,7 @@ static void test_shared_failed_write_of_a_log_affects_no_other(void **state)
 {
     struct fleet *fleet = *state;
     fake_vfs_fail(fleet->fake, FAKE_WRITE, 1, ERR_NO_SPACE);
-    assert_int_equal(fleet_write(fleet, FLEET_SLOW), 0);
-    assert_int_equal(wal_sync(fleet->logs[FLEET_SLOW].wal), ERR_NO_SPACE);
+    assert_int_equal(fleet_write(fleet, FLEET_SLOW), ERR_NO_SPACE);
     fleet_close_log(fleet, FLEET_SLOW);
     assert_false(fleet_has_marker(fleet, FLEET_SLOW));
     assert_true(shared_log_is_available(fleet->shared));
@@ -367,18 +351,6 @@ static void test_shared_failed_checkpoint_is_fatal_and_keeps_the_records(void **
     shared_log_maintain(fleet->shared);
     assert_int_equal(fleet->fatal_count, 1);
     fleet_close(fleet);
-    assert_true(fleet_exists(fleet, SHARED_SEGMENT));
-    expect_survival(fleet);
-}
-
-static void test_shared_deferred_write_that_fails_in_a_checkpoint_keeps_the_records(void **state)
-{
-    struct fleet *fleet = *state;
-    fill_shared_log(fleet);
-    fake_vfs_fail(fleet->fake, FAKE_WRITE, 1, ERR_NO_SPACE);
-    shared_log_maintain(fleet->shared);
-    assert_int_equal(fleet->fatal_count, 0);
-    assert_false(shared_log_is_available(fleet->shared));
     assert_true(fleet_exists(fleet, SHARED_SEGMENT));
     expect_survival(fleet);
 }
@@ -458,7 +430,7 @@ static void test_shared_commits_run_beside_checkpoints_syncs_and_closes(void **s
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        TEST(test_shared_commit_writes_only_the_shared_log_and_opens_nothing),
+        TEST(test_shared_commit_writes_once_per_log_and_opens_nothing),
         TEST(test_shared_commit_covers_earlier_writes_up_to_a_limit),
         TEST(test_shared_closed_log_is_self_contained),
         TEST(test_shared_rotation_syncs_the_old_segment),
@@ -466,11 +438,7 @@ int main(void)
         TEST(test_shared_log_missing_or_replaced_is_corruption),
         TEST(test_shared_log_without_its_files_is_corruption),
         TEST(test_shared_log_corrupt_is_set_aside),
-        TEST(test_shared_log_is_needed_after_a_killed_process),
-        TEST(test_shared_deferred_entries_can_be_read),
-        TEST(test_shared_deferred_write_that_fails_at_close_is_replayed),
-        TEST(test_shared_deferred_write_that_fails_in_a_checkpoint_keeps_the_records),
-        TEST(test_shared_unacknowledged_write_that_fails_at_close_ends_checkpoints),
+        TEST(test_shared_log_is_needed_only_after_a_restart_of_the_machine),
         TEST(test_shared_marker_corrupt_affects_only_its_log),
         TEST(test_shared_data_directory_can_be_moved),
         TEST(test_shared_log_is_found_through_a_symbolic_link),
