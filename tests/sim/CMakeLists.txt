@@ -19,7 +19,7 @@ skv_test_program(sim_suite SOURCES cluster/*.c cluster/engine/*.c cluster/ranges
     USES shardkv shardctrler shardctl test-fake-store test-lin)
 foreach(function
         clock_system rng_seed_from_system pthread_create pthread_join pthread_setname_np pthread_cond_wait pthread_cond_timedwait
-        pthread_cond_signal pthread_cond_broadcast sem_wait routine_pool_slot
+        pthread_cond_signal pthread_cond_broadcast pthread_detach pthread_timedjoin_np sem_wait routine_pool_slot
         node_create node_add_methods node_start node_stop node_destroy node_propose node_read node_transfer
         store_failure_stop node_change_member node_status node_is_leader node_stores_more node_space node_waits node_log_time node_joined_log_time node_fill_status
         node_read_any node_read_small

@@ -10,6 +10,7 @@
  *     ... _signal         plans an event in which all who wait go on: a wake-up without a reason is
  *                         allowed by the interface
  *     pthread_join        lets the world go on until the thread has ended
+ *     pthread_detach      the thread is freed as soon as it has ended
  *
  * The world itself - the test, the life of a process - waits by letting one event happen; it must
  * not be inside a callback. */
@@ -58,6 +59,7 @@ struct sim_thread {
     uint64_t wait_number;             /* grows with every wait: an old alarm means nothing */
     bool timed_out;
     bool ended;
+    bool is_detached;
 };
 
 struct free_stack {
@@ -142,13 +144,28 @@ static void trampoline(void)
     UNREACHABLE();
 }
 
+static void thread_free(struct sim_thread *thread)
+{
+    struct sim_thread **at = &threads;
+    while (*at != thread) {
+        at = &(*at)->next;
+    }
+    *at = thread->next;
+    stack_give((void *)(uintptr_t)thread->stack.bottom);
+    free(thread);
+}
+
 static void resume(void *context, void *payload)
 {
     (void)payload;
     ASSERT(self == NULL);
-    self = context;
-    stack_switch(&world_stack, &self->stack, false);
+    struct sim_thread *thread = context;
+    self = thread;
+    stack_switch(&world_stack, &thread->stack, false);
     ASSERT(self == NULL);
+    if (thread->ended && thread->is_detached) {
+        thread_free(thread);
+    }
 }
 
 static void plan_resume(struct sim_thread *thread)
@@ -226,14 +243,29 @@ int __wrap_pthread_join(pthread_t thread, void **result)
     while (!joined->ended) {
         sim_step();
     }
-    struct sim_thread **at = &threads;
-    while (*at != joined) {
-        at = &(*at)->next;
-    }
-    *at = joined->next;
-    stack_give((void *)(uintptr_t)joined->stack.bottom);
-    free(joined);
+    thread_free(joined);
     return 0;
+}
+
+int __wrap_pthread_detach(pthread_t thread);
+int __wrap_pthread_detach(pthread_t thread)
+{
+    struct sim_thread *detached = (struct sim_thread *)(uintptr_t)thread;
+    detached->is_detached = true;
+    if (detached->ended) {
+        thread_free(detached);
+    }
+    return 0;
+}
+
+/* The C library would take the simulated thread for one of its own, and write beyond its end. */
+int __wrap_pthread_timedjoin_np(pthread_t thread, void **result, const struct timespec *until);
+int __wrap_pthread_timedjoin_np(pthread_t thread, void **result, const struct timespec *until)
+{
+    (void)thread;
+    (void)result;
+    (void)until;
+    UNREACHABLE();
 }
 
 /* A thread belongs to a host, so each host has its own pool of them. */
