@@ -47,8 +47,9 @@ struct raft_core_options {
     uint64_t append_bytes_max;
     uint64_t inflight_bytes_max; /* unacknowledged entries per follower; >= append_bytes_max */
     uint32_t inflight_count_max; /* unacknowledged APPENDs per follower, 1..256 */
-    /* Entries kept in memory after they are durable and applied. Of committed entries that wait to
-     * be applied, eight times as much is kept. All others are read back from the disk. */
+    /* Durable and applied entries that a leader keeps in memory for lagging followers. Otherwise at
+     * most 64 KiB of them are kept. Of committed entries that wait to be applied, eight times as
+     * much is kept. All others are read back from the disk. */
     uint64_t cache_bytes_max;
     uint64_t uncommitted_bytes_max; /* proposals are refused with ERR_BUSY over this */
     uint32_t chunk_bytes_max;       /* of a snapshot stream */

@@ -188,8 +188,8 @@ static bool is_quiet(const struct watched_group *group, const struct watched_rep
 
 /* The leader reads many rows to count them. So it is rarely asked while its state is unchanged, and
  * less often in a cluster with many groups. */
-static bool needs_sizes(const struct observer *observer, const struct watched_group *group,
-                        const struct watched_replica *leader, uint64_t now_ns)
+bool observer__needs_sizes(const struct observer *observer, const struct watched_group *group,
+                           const struct watched_replica *leader, uint64_t now_ns)
 {
     uint64_t share_ns = (observer->groups.count - 1) * SIZES_NS / SIZED_GROUPS;
     uint64_t interval_ns = min_of(max_of(share_ns, SIZES_NS), SAME_SIZES_NS / 2);
@@ -210,7 +210,7 @@ static void poll_group(struct observer *observer, struct watched_group *group, u
         if (replica->poll.call != NULL || !is_due) {
             continue;
         }
-        bool sizes = is_leader && needs_sizes(observer, group, replica, now_ns);
+        bool sizes = is_leader && observer__needs_sizes(observer, group, replica, now_ns);
         const struct msg_status_request request = {.cluster_id = observer->cluster_id,
                                                    .without_sizes = !sizes,
                                                    .with_ranges = true,

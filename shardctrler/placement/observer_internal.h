@@ -53,6 +53,8 @@ struct watched_group *observer__find_group(const struct observer *observer, uint
 struct watched_replica *observer__find_replica(const struct watched_group *group, uint64_t id);
 
 void observer__choose_leader(struct watched_group *group, uint64_t now_ns);
+bool observer__needs_sizes(const struct observer *observer, const struct watched_group *group,
+                           const struct watched_replica *leader, uint64_t now_ns);
 void observer__build_views(struct observer *observer, const struct config *config, uint64_t now_ns);
 void observer__sample(struct observer *observer, uint64_t now_ns, uint64_t now_ms);
 

@@ -338,6 +338,17 @@ static void test_follower_behind_the_cache_is_fed_from_the_disk(void **state)
     pump_destroy(pump);
 }
 
+static size_t cached_bytes(struct pump *pump, uint64_t id)
+{
+    const struct raft_entry *entries = NULL;
+    size_t bytes = 0;
+    for (uint64_t i = pump_status(pump, id).last.index;
+         raft_core_entries(pump->nodes[id].core, i, 1, &entries) > 0; i--) {
+        bytes += raft_entry_bytes(&entries[0]);
+    }
+    return bytes;
+}
+
 /* Its log keeps up, so nobody waits for it: what it has not applied must not fill its memory. */
 static void test_entries_that_wait_for_a_slow_store_leave_memory(void **state)
 {
@@ -351,16 +362,33 @@ static void test_entries_that_wait_for_a_slow_store_leave_memory(void **state)
         pump_commit(pump, 1, "some value");
     }
     uint64_t last = pump_status(pump, 3).last.index;
-    const struct raft_entry *entries = NULL;
-    size_t bytes = 0;
-    for (uint64_t i = last; raft_core_entries(pump->nodes[3].core, i, 1, &entries) > 0; i--) {
-        bytes += raft_entry_bytes(&entries[0]);
-    }
+    size_t bytes = cached_bytes(pump, 3);
     assert_int_equal(pump->nodes[3].applied, applied);
     assert_in_range(bytes, 5 * 200, 9 * 200); /* eight caches, and what came last */
     pump->nodes[3].store_waits = false;
     pump_tick_all(pump, 1);
     assert_int_equal(pump->nodes[3].applied, last);
+    pump_destroy(pump);
+}
+
+static void test_cache_exceeds_64_kib_only_for_a_lagging_follower(void **state)
+{
+    (void)state;
+    enum { KIB = 1024, COUNT = 200 };
+    char value[KIB + 1] = {};
+    memset(value, 'v', KIB);
+    struct pump *pump = pump_create(3, NULL);
+    pump_elect(pump, 1);
+    pump_isolate(pump, 3, true);
+    for (int i = 0; i < COUNT; i++) {
+        pump_commit(pump, 1, value);
+    }
+    assert_true(cached_bytes(pump, 1) >= (size_t)COUNT * KIB);
+    assert_in_range(cached_bytes(pump, 2), 62 * KIB, 64 * KIB);
+    pump_isolate(pump, 3, false);
+    pump_tick_all(pump, 4);
+    pump_commit(pump, 1, value);
+    assert_in_range(cached_bytes(pump, 1), 62 * KIB, 64 * KIB);
     pump_destroy(pump);
 }
 
@@ -400,6 +428,7 @@ int main(void)
         cmocka_unit_test(test_lost_appends_are_noticed_by_a_heartbeat),
         cmocka_unit_test(test_follower_behind_the_cache_is_fed_from_the_disk),
         cmocka_unit_test(test_entries_that_wait_for_a_slow_store_leave_memory),
+        cmocka_unit_test(test_cache_exceeds_64_kib_only_for_a_lagging_follower),
         cmocka_unit_test(test_loaded_entries_that_do_not_fit_are_ignored),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
