@@ -7,11 +7,13 @@ from __future__ import annotations
 import collections
 import contextlib
 import functools
+import http.client
 import json
 import os
 import re
 import shutil
 import signal
+import ssl
 import subprocess
 import threading
 import time
@@ -213,6 +215,19 @@ class Cluster:
     def metrics_addresses(self) -> list[str]:
         """Together, they serve the metrics of all data replicas."""
         raise NotImplementedError
+
+    def metric(self, address: str, name: str) -> int:
+        """The sum over all labels. Beyond loopback, the metrics need TLS and a user."""
+        connection = http.client.HTTPConnection(address, timeout=PATIENCE_S)
+        if not address.startswith("127."):
+            ca, certificate, key = (self.ctl.environment[variable] for variable in TLS_VARIABLES)
+            context = ssl.create_default_context(cafile=ca)
+            context.load_cert_chain(certificate, key)
+            connection = http.client.HTTPSConnection(address, timeout=PATIENCE_S, context=context)
+        with contextlib.closing(connection):
+            connection.request("GET", "/metrics")
+            text = connection.getresponse().read().decode()
+        return sum(int(float(count)) for count in re.findall(rf"^shardkv_{name}(?:{{.*}})? (\S+)", text, re.MULTILINE))
 
     def renew_guest(self) -> None:
         """Writes a new key to guest.key, and a certificate without permissions to guest.pem."""

@@ -15,6 +15,7 @@ from workload import Round, Workload
 FAULTS = ["kill", "migration", "gateway-kill", "clone"]
 # With the default timing, sanitized replicas on a busy machine would spend their time on elections.
 SETTINGS = ["heartbeat=250ms", "election-timeout=2s"]
+SHARING_METRICS = ["rpc_bundled_messages_sent_total", "shared_log_record_total", "raft_heartbeats_saved_total"]
 
 
 class QuickNodeSchedule(quick.QuickSchedule):
@@ -35,5 +36,16 @@ class QuickNodeSchedule(quick.QuickSchedule):
             cluster.kill(machine)
             self.await_condition(lambda: "the controllers have no leader" if cluster.controller_leader() is machine else None)
             self.await_steps()
+            self.await_sharing()
             cluster.start(machine)
             self.machines.settle()
+
+    def await_sharing(self) -> None:
+        """Two machines lead three groups now, so one of them can use each of the host's shared mechanisms."""
+        running = [machine.metrics for machine in self.machines.cluster.servers() if machine.process]
+
+        def pending() -> str | None:
+            unused = (name for name in SHARING_METRICS if not any(self.cluster.metric(address, name) for address in running))
+            return next((f"{name} is 0 on every machine" for name in unused), None)
+
+        self.await_condition(pending)

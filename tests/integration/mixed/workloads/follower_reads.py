@@ -2,14 +2,10 @@
 from __future__ import annotations
 
 import bisect
-import contextlib
-import http.client
 import random
-import re
-import ssl
 import time
 
-from cluster import PATIENCE_S, TLS_VARIABLES, expect
+from cluster import PATIENCE_S, expect
 from keys import SHARD_COUNT, key_in
 from registers import Registers
 from workload import Workload, Write, now
@@ -23,24 +19,8 @@ class FollowerReads(Registers):
         super().set_up()
         self.db = self.cluster.connect(reads="followers")
 
-    def connect(self, address: str) -> http.client.HTTPConnection:
-        """Beyond loopback, the metrics need TLS and a user."""
-        if address.startswith("127."):
-            return http.client.HTTPConnection(address, timeout=PATIENCE_S)
-        ca, certificate, key = (self.cluster.ctl.environment[name] for name in TLS_VARIABLES)
-        context = ssl.create_default_context(cafile=ca)
-        context.load_cert_chain(certificate, key)
-        return http.client.HTTPSConnection(address, timeout=PATIENCE_S, context=context)
-
     def served(self) -> int:
-        """The number of gets that the running servers have served as followers."""
-        total = 0
-        for address in self.cluster.metrics_addresses():
-            with contextlib.closing(self.connect(address)) as connection:
-                connection.request("GET", "/metrics")
-                found = re.findall(rb"^shardkv_follower_read_total(?:{.*})? (\S+)", connection.getresponse().read(), re.MULTILINE)
-                total += sum(int(float(count)) for count in found)
-        return total
+        return sum(self.cluster.metric(address, "follower_read_total") for address in self.cluster.metrics_addresses())
 
     def finish(self) -> None:
         before, deadline = self.served(), now() + PATIENCE_S
