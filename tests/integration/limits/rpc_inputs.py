@@ -93,7 +93,7 @@ def inputs():
 
 @functools.cache
 def methods():
-    """The descriptor of every method in proto/, by its path."""
+    """The descriptor of every method in proto/, by its path. control.proto only describes the JSON of other files' methods."""
     with tempfile.NamedTemporaryFile() as out:
         subprocess.run(["protoc", f"-I{PROTO_DIR}", "--include_imports", f"-o{out.name}", *sorted(PROTO_DIR.rglob("*.proto"))],
                        check=True)
@@ -101,7 +101,8 @@ def methods():
     pool = descriptor_pool.DescriptorPool()
     for file in files:
         pool.Add(file)
-    services = [pool.FindServiceByName(f"{file.package}.{service.name}") for file in files for service in file.service]
+    services = [pool.FindServiceByName(f"{file.package}.{service.name}") for file in files for service in file.service
+                if file.package != "shardkv.control"]
     return {f"/{service.full_name}/{method.name}": method for service in services for method in service.methods}
 
 
