@@ -34,6 +34,7 @@ from nodes import Nodes, wait_for  # noqa: E402
 from redis_gateway import Client, Error, encode  # noqa: E402
 
 NODE_BYTES = 1 << 30
+CHECKED_KEY = rpc_inputs.TARGET[:-1] + b"+"
 
 
 def take_peak(pid):
@@ -107,8 +108,10 @@ class Walk:
         outcomes = []
         for address in self.servers(path):
             for request in rpc_inputs.requests(path):
+                # A cancelled write of an earlier flood may still reach TARGET, so the checked call has its own key.
+                outcome = self.call_once(address, path, request.replace(rpc_inputs.TARGET, CHECKED_KEY))
+                self.db.delete(CHECKED_KEY)
                 self.db.delete(rpc_inputs.TARGET)
-                outcome = self.call_once(address, path, request)
                 if outcome == "UNIMPLEMENTED":
                     break
                 outcomes.append(outcome)
