@@ -429,23 +429,6 @@ static int save_user(struct ctl *ctl, const struct roles *roles, const struct ap
     return code;
 }
 
-/* The token has been printed, so a server that is down must not fail the command. */
-static void await_servers(struct ctl *ctl, struct roles *roles)
-{
-    if (!roles->enabled) {
-        fprintf(stderr, "warning: authorization is off, so gateways refuse the token; see "
-                        "'shardctl auth --help'\n");
-        return;
-    }
-    ctl->quiet = true;
-    if (ctl_fetch_roles(ctl, roles, NULL, NULL) != CTL_DONE ||
-        ctl_await_roles(ctl, roles) != CTL_DONE) {
-        fprintf(stderr, "warning: some servers have not confirmed the user yet; see 'shardctl auth "
-                        "status'\n");
-    }
-    ctl->quiet = false;
-}
-
 static int check_arguments(const struct ctl *ctl, const struct application *app)
 {
     bool is_name = app->name[0] != '\0' && strlen(app->name) <= NAME_BYTES_MAX;
@@ -496,8 +479,11 @@ static int add_application(struct ctl *ctl, struct application *app)
     code = code == CTL_DONE && app->code_quotas ? save_code_quotas(ctl, &roles, app) : code;
     code = code == CTL_DONE ? save_role(ctl, &roles, &app->role) : code;
     code = code == CTL_DONE ? save_user(ctl, &roles, app) : code;
-    if (code == CTL_DONE) {
-        await_servers(ctl, &roles);
+    if (code == CTL_DONE && roles.enabled) {
+        ctl_await_roles(ctl);
+    } else if (code == CTL_DONE) {
+        fprintf(stderr, "warning: authorization is off, so gateways refuse the token; see "
+                        "'shardctl auth --help'\n");
     }
     roles_deinit(&roles);
     return code;

@@ -167,23 +167,38 @@ static int show_status(struct ctl *ctl, const struct roles *roles)
     return CTL_DONE;
 }
 
-int ctl_await_roles(struct ctl *ctl, const struct roles *roles)
+/* Waits until every server enforces the controllers' current rules. Prints nothing: the reason for a
+ * failure is in ctl_last_failure. */
+static bool await_roles(const struct ctl *loud)
 {
-    uint64_t deadline_ns = ctl_deadline_ns(ctl);
+    struct ctl ctl = *loud;
+    struct roles roles;
     struct followers followers;
-    int code;
-    while ((code = count_followers(ctl, roles->version, &followers)) == CTL_DONE &&
+    uint64_t deadline_ns = ctl_deadline_ns(&ctl);
+    ctl.quiet = true;
+    roles_init(&roles);
+    int code = ctl_fetch_excerpt(&ctl, "", "", &roles);
+    while (code == CTL_DONE &&
+           (code = count_followers(&ctl, roles.version, &followers)) == CTL_DONE &&
            followers.behind > 0) {
-        if (clock_now_ns(ctl->clock) >= deadline_ns) {
-            return ctl_fail(ctl, CTL_NOT_SETTLED,
-                            "the change is saved, but not yet confirmed by %zu of %zu server%s: "
-                            "%s%s; see 'shardctl auth status'",
+        if (clock_now_ns(ctl.clock) >= deadline_ns) {
+            code = ctl_fail(&ctl, CTL_NOT_SETTLED, "no confirmation from %zu of %zu server%s: %s%s",
                             followers.behind, followers.all, followers.all == 1 ? "" : "s",
                             followers.first, followers.behind > 1 ? ", ..." : "");
         }
         (void)nanosleep(&(struct timespec){.tv_nsec = ROLES_LOOK}, NULL);
     }
-    return code;
+    roles_deinit(&roles);
+    return code == CTL_DONE;
+}
+
+#define UNCONFIRMED "the change is saved, but not yet confirmed (%s); see 'shardctl auth status'"
+
+void ctl_await_roles(const struct ctl *ctl)
+{
+    if (!await_roles(ctl)) {
+        fprintf(stderr, "warning: " UNCONFIRMED "\n", ctl_last_failure());
+    }
 }
 
 static int check_heard(const struct ctl *ctl, const struct view *view)
@@ -245,16 +260,17 @@ static int run_auth(struct ctl *ctl, char **words, int count)
                          words[0]);
     }
     int code = ctl_connect(ctl);
-    if (code == CTL_DONE && !status) {
-        code = ctl_change_roles(ctl, &change);
+    if (!status) {
+        code = code == CTL_DONE ? ctl_change_roles(ctl, &change) : code;
+        return code != CTL_DONE   ? code
+               : await_roles(ctl) ? ctl_say_done(ctl)
+                                  : ctl_fail(ctl, CTL_NOT_SETTLED, UNCONFIRMED, ctl_last_failure());
     }
     roles_init(&roles);
     code = code == CTL_DONE ? ctl_fetch_roles(ctl, &roles, NULL, NULL) : code;
-    if (code == CTL_DONE) {
-        code = status ? show_status(ctl, &roles) : ctl_await_roles(ctl, &roles);
-    }
+    code = code == CTL_DONE ? show_status(ctl, &roles) : code;
     roles_deinit(&roles);
-    return code == CTL_DONE && !status ? ctl_say_done(ctl) : code;
+    return code;
 }
 
 /* ---- users ---- */

@@ -19,8 +19,9 @@ int ctl_fetch_excerpt(struct ctl *ctl, const char *user, const char *role, struc
 int ctl_add_user(struct ctl *ctl, const char *user, const char *role, struct bytes hash,
                  uint64_t ttl_ns);
 int ctl_set_token(struct ctl *ctl, const char *user, struct bytes hash, uint64_t ttl_ns);
-/* Waits until every server enforces these rules. */
-int ctl_await_roles(struct ctl *ctl, const struct roles *roles);
+/* After a change of the rules, waits until every server enforces it. If that fails, it only warns,
+ * because the change is saved and a token may have been printed. */
+void ctl_await_roles(const struct ctl *ctl);
 /* "OK", or the same for programs. */
 int ctl_say_done(const struct ctl *ctl);
 

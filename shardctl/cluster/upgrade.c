@@ -186,43 +186,62 @@ static const struct group_stand *find_blocker(const struct group_stand *groups, 
     return blocker;
 }
 
-/* Tells each leader until its group's level has risen: one may lose its office in between. */
+/* Asks the leaders whose turn it is to finalize. The controllers come first: until then they ignore a
+ * group that says that it can take jobs. After the first success, failures are not printed. */
+static int finish_groups(struct ctl *ctl, const struct group_stand *groups, size_t count,
+                         bool *has_begun)
+{
+    size_t due = groups[0].stand == STAND_DONE ? count : 1;
+    int code = CTL_DONE;
+    for (size_t i = 0; i < due && code == CTL_DONE; i++) {
+        if (groups[i].stand == STAND_KEPT) {
+            code = finish_group(ctl, &groups[i]);
+            *has_begun = *has_begun || code == CTL_DONE;
+            ctl->quiet = *has_begun;
+        }
+    }
+    return code;
+}
+
+/* Repeats until every group's level has risen, because a leader can change in between, and a replica
+ * can be slow to answer. The first accepted request is irreversible, so no later failure may be
+ * reported as "not done". */
 static int finish(struct ctl *ctl)
 {
     const struct timespec pause = {.tv_nsec = (long)LEVEL_PAUSE_NS};
     uint64_t deadline_ns = ctl_deadline_ns(ctl);
+    bool has_begun = false;
     while (true) {
         struct group_stand *groups = NULL;
         size_t count = 0;
-        size_t left = 0;
         char text[200], name[32];
+        ctl->quiet = has_begun;
         int code = take_stands(ctl, &groups, &count);
         bool is_late = clock_now_ns(ctl->clock) >= deadline_ns;
         const struct group_stand *blocker = find_blocker(groups, count);
-        /* A group without a leader may be in an election or a transfer, so it gets time. */
-        if (blocker != NULL && (blocker->has_leader || is_late)) {
+        if (blocker != NULL && (blocker->stand == STAND_OLDER || is_late)) {
             code = ctl_fail(ctl, CTL_NOT_DONE, "%s: %s", group_name(blocker, name),
                             describe(blocker, text));
+        } else if (blocker == NULL && code == CTL_DONE) {
+            code = finish_groups(ctl, groups, count, &has_begun);
         }
-        for (size_t i = 0; i < count && code == CTL_DONE; i++) {
-            left += groups[i].stand != STAND_DONE;
-            /* The controllers first: until then they ignore a group that says that it can take jobs. */
-            bool has_turn = blocker == NULL && (i == 0 || groups[0].stand == STAND_DONE);
-            code = has_turn && groups[i].stand == STAND_KEPT ? finish_group(ctl, &groups[i])
-                                                             : CTL_DONE;
+        ctl->quiet = false;
+        bool is_done = code == CTL_DONE;
+        for (size_t i = 0; i < count; i++) {
+            is_done = is_done && groups[i].stand == STAND_DONE;
         }
-        if (code == CTL_DONE && left == 0) {
+        if (is_done) {
             tell(ctl, groups, count);
         }
         free(groups);
-        if (code != CTL_DONE || left == 0) {
+        if (is_done || (code != CTL_DONE && !has_begun)) {
             return code;
         }
         if (is_late) {
-            return ctl_fail(
-                ctl, CTL_UNKNOWN,
-                "%zu group%s not finalized the upgrade yet; see 'shardctl upgrade status'", left,
-                left == 1 ? " has" : "s have");
+            return ctl_fail(ctl, CTL_UNKNOWN,
+                            "%s; the upgrade may be partly finalized, so do not downgrade, and "
+                            "repeat this command",
+                            code == CTL_DONE ? "timed out" : ctl_last_failure());
         }
         (void)nanosleep(&pause, NULL);
     }

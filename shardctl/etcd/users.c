@@ -98,21 +98,6 @@ int keyspace_choose_user(const struct keyspace *keyspace, const struct roles *ro
     return CTL_DONE;
 }
 
-/* A server that is down must not fail the command. */
-static void await_servers(const struct ctl *ctl)
-{
-    struct ctl quiet = *ctl;
-    struct roles roles;
-    quiet.quiet = true;
-    roles_init(&roles);
-    if (ctl_fetch_excerpt(&quiet, "", "", &roles) != CTL_DONE ||
-        ctl_await_roles(&quiet, &roles) != CTL_DONE) {
-        fprintf(stderr, "warning: some servers have not confirmed the change yet; see 'shardctl "
-                        "auth status'\n");
-    }
-    roles_deinit(&roles);
-}
-
 static int issue_if_possible(struct ctl *ctl, const struct keyspace_user *user, bool *has_ca)
 {
     struct msg_query_response response = {0};
@@ -152,7 +137,7 @@ int keyspace_add_user(const struct keyspace *keyspace, const struct roles *roles
     if (code != CTL_DONE) {
         return code;
     }
-    await_servers(ctl);
+    ctl_await_roles(ctl);
     return issue_if_possible(ctl, user, has_certificate);
 }
 
@@ -202,7 +187,7 @@ int keyspace_remove_policy(const struct keyspace *keyspace, const struct roles *
         code = own[i] != NULL ? ctl_change_roles(ctl, &change) : code;
     }
     if (code == CTL_DONE) {
-        await_servers(ctl);
+        ctl_await_roles(ctl);
     }
     return code;
 }

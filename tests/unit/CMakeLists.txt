@@ -170,6 +170,8 @@ endif()
 # Programs that replace functions of the product at link time.
 target_link_options(test_config_polling PRIVATE
     -Wl,--wrap=ctl_connect,--wrap=ctl_query,--wrap=ctl_print_json,--wrap=config_groups_ask,--wrap=roles_lost_find,--wrap=nanosleep)
+target_link_options(test_ctl_outcomes PRIVATE
+    -Wl,--wrap=ctl_connect,--wrap=ctl_call,--wrap=ctl_call_group,--wrap=view_take,--wrap=controller_client_next_ids,--wrap=nanosleep)
 target_link_options(test_backup_files PRIVATE -Wl,--wrap=write,--wrap=renameat,--wrap=fsync,--wrap=fdatasync)
 target_link_options(test_clock_sampler PRIVATE
     -Wl,--wrap=client_group_use,--wrap=client_group_release,--wrap=controller_client_call_wait
