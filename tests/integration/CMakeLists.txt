@@ -12,6 +12,8 @@ skv_test(mixed.CycleChecker default NO_SANITIZER COMMAND ${PYTHON3} -B ${here}/m
 skv_test(mixed.GrowthChecker default NO_SANITIZER COMMAND ${PYTHON3} -B ${here}/mixed/checks/test_resource_growth.py)
 skv_test(mixed.WatchChecker default NO_SANITIZER COMMAND ${PYTHON3} -B ${here}/mixed/checks/test_watch_tokens.py)
 skv_test(mixed.OverlapSchedule default NO_SANITIZER COMMAND ${PYTHON3} -B ${here}/mixed/test_matrix.py)
+skv_test(mixed.HangGuard default NO_SANITIZER ENV PYTHONPATH=${PROJECT_SOURCE_DIR}/client/python
+    COMMAND ${PYTHON3} -B ${here}/mixed/test_hang_guard.py)
 skv_test(mixed.EtcdChecker default NO_SANITIZER COMMAND ${PYTHON3} -B ${here}/mixed/workloads/etcd/test_etcd_history.py)
 skv_test(mixed.Quick default NO_SANITIZER TIMEOUT 900
     COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --quick ${mixed_library})

@@ -85,17 +85,23 @@ class Shardctl:
         program = self.observer if arguments[0] in OBSERVER_COMMANDS else self.program
         return spawn([program, *map(str, arguments)], self.environment, subprocess.PIPE, subprocess.PIPE)
 
-    @staticmethod
-    def finish(process: subprocess.Popen[bytes]) -> Result:
-        snapshots_lost = 0
+    def progress(self, err: bytes) -> int:
+        """The finished tasks of a job, or the restarts of a backup, which gives up after ten. Both are bounded."""
+        if job := re.search(rb"^job (\S+)$", err, re.MULTILINE):
+            status = self.json("job", "status", job[1].decode())
+            return sum(int(status.get(phase, {}).get("done", 0)) for phase in ("map", "reduce"))
+        return min(err.count(b"starting over"), 10)
+
+    def finish(self, process: subprocess.Popen[bytes]) -> Result:
+        """A command hangs if it makes no progress for twice the patience."""
+        progress = 0
         while True:
             try:
                 out, err = process.communicate(timeout=2 * PATIENCE_S)
                 break
             except subprocess.TimeoutExpired as expired:
-                # A backup that faults keep restarting does not hang. It gives up by itself after ten snapshots.
-                before, snapshots_lost = snapshots_lost, (expired.stderr or b"").count(b"starting over")
-                if not before < snapshots_lost <= 10:
+                before, progress = progress, self.progress(expired.stderr or b"")
+                if progress <= before:
                     process.kill()
                     raise Violation(f"{process.args!r} hangs: {process.communicate()[1][-1000:]!r}") from None
         result = Result(process.returncode, out.decode(errors="replace"), err.decode(errors="replace"))
