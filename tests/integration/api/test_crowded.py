@@ -16,6 +16,9 @@ from test_interact import (
     status_of,
 )
 
+# isort: split
+from processes import freeze
+
 MIB = 1 << 20
 
 
@@ -76,7 +79,7 @@ class SmallMemory(CrowdedCase):
             self.fails("INVALID_ARGUMENT", "memory", list, (tx(mutations=puts(b"k", value=bytes(MIB))) for _ in range(100)))
 
     def test_a_backlog_during_an_outage_waits(self) -> None:
-        self.group[0].process.send_signal(signal.SIGSTOP)
+        freeze(self.group[0].process)
         calls = [self.kv.start("Increment", key=b"n", timeout=3 * HANG_S) for _ in range(4000)]
         self.assertRaises(grpc.FutureTimeoutError, calls[-1].result, timeout=2)
         self.group[0].process.send_signal(signal.SIGCONT)
@@ -90,7 +93,7 @@ class Bursts(CrowdedCase):
     memory = "128MiB"
 
     def test_a_call_canceled_while_it_waits_is_not_executed(self) -> None:
-        self.group[0].process.send_signal(signal.SIGSTOP)
+        freeze(self.group[0].process)
         calls = [self.kv.start("Put", key=b"k") for _ in range(600)]
         Tx(self.kv)()  # the server has read what was sent before
         canceled = self.kv.start("Put", key=b"never")

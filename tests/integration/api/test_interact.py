@@ -13,6 +13,7 @@ import grpc
 sys.path += [str(Path(__file__).resolve().parents[2] / path) for path in ("support", "support/python", "integration/access")]
 
 from key_value_api import SERVICE, KeyValue, trailers
+from processes import freeze
 from secured_cluster import HANG_S
 from test_forwarding import Case, keys_of, put_all, status_of
 from waiting import eventually
@@ -161,7 +162,7 @@ class Faults(InteractCase):
         idle, tx = Tx(kv), Tx(kv)
         idle(mutations=puts(b"k/never"), finish=True)
         ticket = tx(mutations=puts(b"k/row"), finish=True).ticket
-        self.group[0].process.send_signal(signal.SIGSTOP)
+        freeze(self.group[0].process)
         tx.send(commit=True)
         found = self.fails("UNAVAILABLE", "", Tx(kv, timeout_ms=1500), resolve=bytes(16) + b"k/other")
         self.assertEqual(found["shardkv-outcome"], "unknown")

@@ -23,6 +23,7 @@ os.environ.setdefault("SHARDKV_LIBRARY", str(BUILD / "lib/libshardkv.so"))
 
 from cluster import CLUSTER, wait_until  # noqa: E402
 from point_in_time import uncertainty_ms  # noqa: E402
+from processes import freeze  # noqa: E402
 from servers import Server  # noqa: E402
 from two_groups import TwoGroups  # noqa: E402
 
@@ -270,7 +271,7 @@ class ExactRestore(unittest.TestCase):
         controllers = [server.process for server in servers.groups[0]]
         servers.follow()
         for process in controllers:
-            process.send_signal(signal.SIGSTOP)
+            freeze(process)
         wait_until(lambda: "cannot query the controllers" in log.read_text(), "the follower notices the outage")
         during_ms = int(now_ms())
         servers.catch_up()

@@ -16,6 +16,7 @@ from etcd_client import Etcd
 from etcd_gateway import EtcdNodes, Gateway, SmallCluster
 from etcd_keyspaces import KeyspaceTest, contents, failure
 from nodes import TIMEOUT, wait_for
+from processes import freeze
 
 CERTS = Path(__file__).parents[3] / "deploy/certs.sh"
 DENIED = "etcdserver: permission denied"
@@ -141,7 +142,7 @@ class Keyspaces(KeyspaceTest):
         former = self.connect(files)
         former.Put(key=b"old")
         gateway = self.nodes.gateway_pid(1)
-        os.kill(gateway, signal.SIGSTOP)  # it keeps its verdict, and misses the deletion
+        freeze(gateway)  # it keeps its verdict, and misses the deletion
         try:
             calls = [former.Put.future(key=b"late"), former.Range.future(key=b"new")]
             self.nodes.ctl("etcd", "delete", "reused", "--yes")
@@ -235,7 +236,7 @@ class Keyspaces(KeyspaceTest):
         files = self.create("alone")
         for number in (1, 2, 3):
             controller = self.nodes[number].replicas()[0]
-            os.kill(controller, signal.SIGSTOP)
+            freeze(controller)
             self.addCleanup(os.kill, controller, signal.SIGCONT)
         self.assertEqual(self.connect(files).Put(key=b"k").header.revision, 2)
 

@@ -19,6 +19,7 @@ BUILD, SOURCE, COMPILER = os.path.abspath(sys.argv[1]), os.path.abspath(sys.argv
 sys.path.insert(0, os.path.join(SOURCE, "tests", "support", "python"))
 
 from cluster import Cluster, wait_until  # noqa: E402  (found a moment ago)
+from processes import freeze  # noqa: E402
 
 WARNINGS = ["-std=c23", "-Wall", "-Wextra", "-Wconversion", "-Wshadow", "-Werror"]
 
@@ -96,7 +97,7 @@ class Lock(Example):
     def test_a_paused_leader_is_replaced_and_cannot_write(self) -> None:
         first = self.start("lock", "report", stdin=subprocess.PIPE)
         first_token = int(first.stderr.readline().split()[-1])
-        first.send_signal(signal.SIGSTOP)
+        freeze(first)
         second = self.start("lock", "report", stdin=subprocess.PIPE)
         second.stdin.write("new\n")
         self.assertGreater(int(self.ends(second, 0).split()[-1]), first_token)

@@ -10,6 +10,7 @@ import termios
 from pathlib import Path
 
 from fixture import BIN, SHARDCTL, Cluster, ClusterTest, run_tests, wait_until
+from processes import freeze
 
 PRINT_TOKEN = ("--", "printenv", "SHARDKV_LOCK_TOKEN")
 # A shell, its child, and an orphan in another session. All ignore SIGTERM.
@@ -112,7 +113,7 @@ class Command(LockTest):
 class SlowCommand(LockTest):
     def test_the_command_stops_while_shardctl_is_paused(self) -> None:
         holder = self.hold("paused")
-        holder.send_signal(signal.SIGSTOP)
+        freeze(holder)
         self.check_takeover("paused")
         holder.send_signal(signal.SIGCONT)
         self.finish(holder, 123, "lost", "'paused'")

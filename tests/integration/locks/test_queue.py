@@ -17,6 +17,7 @@ from fixture import BIN, HANG_S, Cluster, run_tests
 
 # isort: split
 import node_package
+from processes import freeze
 
 import shardkv
 
@@ -113,8 +114,7 @@ class Base(unittest.IsolatedAsyncioTestCase):
             waiters = [await self.join(program, name) for program in programs]
             rows = list(self.db.scan(prefix=queue_key(name)))[1:]
             self.assertEqual([row.key.endswith(b".lock") and row.ttl <= 30 for row in rows], [True] * len(waiters))
-            waiters[0].send_signal(signal.SIGSTOP)
-            await asyncio.to_thread(os.waitid, os.P_PID, waiters[0].pid, os.WSTOPPED)
+            freeze(waiters[0])
         self.assertFalse(self.db.lock(name).acquire(wait=0))
         waiters.append(await self.join(programs[-1], name))
         waiters[0].send_signal(signal.SIGCONT)
@@ -190,7 +190,7 @@ class Languages(Base):
                 while len(set(written)) == len(written):
                     change = watch.next(HANG_S)
                     written += [change.key] if change.kind == "put" and not change.value else []
-                paused.send_signal(signal.SIGSTOP)
+                freeze(paused)
                 successor = await self.join(program, "pause")
                 await until(lambda: len(self.ids("pause")) == 1)
                 paused.send_signal(signal.SIGCONT)
@@ -245,7 +245,7 @@ class Limits(Base):
         db = await self.enterAsyncContext(shardkv.connect_async(self.cluster.controllers, outstanding_max=1))
         locks = {f"stall{number}": db.lock(f"stall{number}", ttl=8) for number in range(200)}
         await asyncio.gather(*(lock.acquire() for lock in locks.values()))
-        self.cluster.server(2).process.send_signal(signal.SIGSTOP)
+        freeze(self.cluster.server(2).process)
         self.addCleanup(self.cluster.server(2).process.send_signal, signal.SIGCONT)
         reads = asyncio.gather(*(self.async_db.get(f"{name}.lock", timeout=10) for name in locks), return_exceptions=True)
         lost = await asyncio.gather(*(lock.wait_lost(10) for lock in locks.values()))

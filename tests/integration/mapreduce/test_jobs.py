@@ -14,7 +14,9 @@ from collections import Counter
 
 from jobs import FILES, SOURCE, Jobs, main, wait_until
 
+# isort: split
 from checks import keywords
+from processes import freeze
 
 ORDERS = 20000
 CERTIFICATES = """
@@ -324,7 +326,7 @@ class More(Jobs):
         stuck = json.loads(self.cluster.ctl("get", "{mapreduce}todo/" + self.last_job() + "/map/00000000").stdout)
         process = int(stuck["runners"][0]["worker"].split(":")[1])
         [paused] = [worker for worker in self.started if worker.pid == process]
-        paused.send_signal(signal.SIGSTOP)
+        freeze(paused)
         out, errors = run.communicate(timeout=60)
         self.assertEqual(run.returncode, 0, out + errors)
         before = sorted(os.listdir(self.path("next")))

@@ -17,6 +17,7 @@ from jobs import BIN, BUILD, SOURCE, Jobs, main, wait_until
 # isort: split
 from checks import keywords
 from cluster import CLUSTER, Cluster
+from processes import freeze
 
 os.environ["SHARDKV_LIBRARY"] = os.path.join(BUILD, "lib", "libshardkv.so.0")
 sys.path.insert(0, os.path.join(SOURCE, "client", "python"))
@@ -133,7 +134,7 @@ class Bank(Jobs):
         """Stopped with SIGSTOP about halfway, when some shards are saved and confirmed."""
         process = self.spawn("backup", self.path("backup"), "--rate=300kB/s", *more)
         wait_until(lambda: len(glob.glob(self.path("backup", "shard-*"))) >= 14, "the backup is in progress")
-        process.send_signal(signal.SIGSTOP)
+        freeze(process)
         self.assertFalse(os.path.exists(self.path("backup", "manifest")))
         return process
 

@@ -17,7 +17,7 @@ from pathlib import Path
 from fixture import NodesTest, main
 from nodes import wait_for
 from ordered import add, merge, move, ranges, split
-from processes import is_alive
+from processes import freeze, is_alive
 from test_ca import create_key
 
 sys.path.append(str(Path(__file__).resolve().parents[1] / "backup"))
@@ -99,7 +99,7 @@ class Backups(BackupsTest):
             second = cluster.at(await_point(cluster)["node"])
             frozen = [second.backup_runner_pid(), second.process.pid]
             for pid in frozen:
-                os.kill(pid, signal.SIGSTOP)
+                freeze(pid)
             (cluster.profile / "controllers").write_text(first.address)
             cluster.ctl("put", "step", "frozen")
             self.assertNotEqual(await_point(cluster)["node"], second.address)

@@ -15,6 +15,7 @@ from fixture import NodesTest, main
 # isort: split
 from key_value_api import KeyValue, trailers
 from nodes import wait_for
+from processes import freeze
 from test_backups import DAILY, await_point, await_state
 
 MIB = 1 << 20
@@ -113,7 +114,7 @@ class Budget(NodesTest):
         kv("Put", key=keys[0])
         replicas = [self.nodes[1].host_pid()]
         for pid in replicas:
-            os.kill(pid, signal.SIGSTOP)
+            freeze(pid)
         calls = [kv.start("Get", key=keys[0]), kv.start("Put", key=keys[0]), kv.start("SnapshotRead", keys=keys[:10]),
                  kv.start("Transaction", mutations=[{"put": {"key": keys[0]}}]),
                  kv.start("Batch", operations=[{"put": {"key": key}} for key in keys])]

@@ -1,10 +1,10 @@
 """Verdicts on real nodes. The mixed workload (half_broken.py) has the faults of one machine under load."""
-import os
 import signal
 import time
 
 from fixture import NodesTest, main
 from nodes import wait_for
+from processes import freeze
 
 MIB = 1 << 20
 
@@ -47,7 +47,7 @@ class Fitness(NodesTest):
         """Its replicas still run."""
         with self.cluster() as cluster:
             cluster.create(3, "--shards=12")
-            os.kill(cluster[3].process.pid, signal.SIGSTOP)
+            freeze(cluster[3].process.pid)
             wait_for(lambda: any(job["reason"] == "node_unfit" and job["step"] == "done" for job in cluster.history()), "a transfer")
             wait_for(lambda: cluster.node(cluster[3])["leaders"] == 0, "its other groups follow")
             self.assertEqual(signals(cluster), [[], [], ["unreachable"]])
@@ -58,7 +58,7 @@ class Fitness(NodesTest):
             cluster.create(3, "--shards=4")
             slow = cluster[2]
             for _ in range(40):
-                slow.process.send_signal(signal.SIGSTOP)
+                freeze(slow.process)
                 time.sleep(0.7)
                 slow.process.send_signal(signal.SIGCONT)
                 time.sleep(0.002)

@@ -12,6 +12,7 @@ import subprocess
 from fixture import ROWS, NodesTest, main
 from nodes import Machine, Nodes, wait_for
 from ordered import add, merge, move, ranges, split
+from processes import freeze
 from test_security import make_certificates, tls_flags
 
 ADVICE = "shardkv node recover"
@@ -145,7 +146,7 @@ class Recovery(NodesTest):
             cluster[1].kill()
             self.assert_fails(run(cluster[1]), 1, "does not answer", "start")
             self.assertIn("nothing to recover", self.recover(survivor))
-            cluster[2].process.send_signal(signal.SIGSTOP)
+            freeze(cluster[2].process)
             self.assert_fails(run(survivor, "--confirm=recover"), 1, cluster[2].host, "answers")
             cluster[2].kill()
             self.assert_fails(run(survivor, f"--lost={cluster[1].host}"), 1, cluster[2].address, "does not answer")
@@ -404,7 +405,7 @@ class Recovery(NodesTest):
             lost = [cluster[1], cluster[2]]
             processes = [pid for machine in lost for pid in machine.pids()]
             for pid in processes:
-                os.kill(pid, signal.SIGSTOP)
+                freeze(pid)
             self.recover(cluster[3], f"--lost={lost[0].host},{lost[1].host}")
             cluster.ctl("put", "after", "recovery")
             for pid in processes:

@@ -11,6 +11,7 @@ import subprocess
 
 from fixture import NodesTest, main
 from nodes import wait_for
+from processes import freeze
 
 STEPS = ["start", "add_learner", "catch_up", "promote", "remove"]
 
@@ -94,7 +95,7 @@ class Repair(NodesTest):
                 # A replica that hangs on a live node.
                 cluster.ctl("node", "set", "--repair-after=4s")
                 hung = cluster[3].replicas()[1]
-                os.kill(hung, signal.SIGSTOP)
+                freeze(hung)
                 wait_for(lambda: [job for job in repairs(cluster.history()) if job["step"] == "done"], "it is replaced")
                 os.kill(hung, signal.SIGKILL)
                 self.assert_placed(cluster, copies=3, up=3)

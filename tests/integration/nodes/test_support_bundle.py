@@ -18,6 +18,7 @@ from fixture import NodesTest, main
 from cluster import Cluster
 from key_value_api import OPTIONS
 from nodes import wait_for
+from processes import freeze
 
 DIAGNOSTICS = "/shardkv.v1.Node/Diagnostics"
 
@@ -93,7 +94,7 @@ class SupportBundle(NodesTest):
             first, second, dead = cluster[1], cluster[2], cluster[3]
             dead.kill()
             controller = second.replica_dir(0)
-            second.process.send_signal(signal.SIGSTOP)
+            freeze(second.process)
             second.signal_replica(0, signal.SIGKILL)
             controller.rename(cluster.work / "moved")
             controller.write_text("not a directory")

@@ -6,7 +6,7 @@ import unittest
 
 import ordered
 from checks import run_tests
-from cluster import is_stopped, wait_until
+from processes import freeze
 from test_routing import Measured
 
 import shardkv
@@ -98,8 +98,7 @@ class Transactions(unittest.TestCase):
                                                    stdin=subprocess.PIPE, stdout=subprocess.PIPE))
         self.addCleanup(child.kill)
         self.assertEqual(child.stdout.readline(), b"connected\n")
-        child.send_signal(signal.SIGSTOP)
-        wait_until(lambda: is_stopped(child.pid), "the clients have stopped")
+        freeze(child)
         cluster.controller.kill()  # closes their config watches
         cluster.controller.start()
         for change, key in (ordered.split, "s/m"), (ordered.move, "s/m"), (ordered.merge, "t/m"), (ordered.add, "u/"):

@@ -13,8 +13,9 @@ import unittest
 from concurrent.futures import ThreadPoolExecutor
 
 import ordered
-from cluster import CLUSTER, is_stopped, wait_until
+from cluster import CLUSTER, wait_until
 from key_value_api import KeyValue
+from processes import freeze
 from two_groups import TwoGroups
 
 import shardkv
@@ -180,8 +181,7 @@ class Routing(unittest.TestCase):
                                                    stdin=subprocess.PIPE, stdout=subprocess.PIPE))
         self.addCleanup(child.kill)
         self.assertEqual(child.stdout.readline(), b"connected\n")
-        child.send_signal(signal.SIGSTOP)
-        wait_until(lambda: is_stopped(child.pid), "the clients have stopped")
+        freeze(child)
         cluster.controller.kill()  # closes their config watches
         cluster.controller.start()
         self.make_ranges("stale/", "stale/m")

@@ -17,6 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", "support", "python"))
 import cluster as harness
+from processes import freeze
 
 BIN_DIR, LIBRARY = os.path.abspath(sys.argv[1]), os.path.abspath(sys.argv[2])
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", "..", "client", "python"))
@@ -222,7 +223,7 @@ class Snapshots(unittest.TestCase):
     def test_scan_waits_for_a_silent_member(self):
         scan, keys = self.open_long_scan()
         second = self.second.process
-        second.send_signal(signal.SIGSTOP)
+        freeze(second)
         resume = threading.Timer(4, second.send_signal, [signal.SIGCONT])  # a group that has left gets 3 seconds
         resume.start()
         self.addCleanup(resume.join)

@@ -4,6 +4,7 @@ import signal
 import unittest
 
 from cluster import wait_until
+from processes import freeze
 from redis_gateway import Gateway
 from two_gateways import TwoGatewaysTest
 
@@ -22,7 +23,7 @@ class Outages(TwoGatewaysTest):
         with Gateway(self.cluster) as paused:
             subscriber, client = self.subscribe(paused, "lost"), self.connect(self.near)
             listener = self.subscribe(paused, "__keyevent@0__:expired")
-            paused.process.send_signal(signal.SIGSTOP)
+            freeze(paused.process)
             self.restart_replicas()
             client("PUBLISH", "lost", "missed")
             wait_until(self.all_have_applied, "no replica can apply the message after its restart, and deliver it")

@@ -9,6 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from cluster import Cluster, wait_until
+from processes import freeze
 from redis_gateway import BIN_DIR, Error, Gateway, encode, free_ports
 from server_checks import client_list, exchange, info, metric
 
@@ -190,7 +191,7 @@ class Process(GatewayTest):
         pool = self.enterContext(ThreadPoolExecutor())
         with contextlib.ExitStack() as outage:
             outage.callback(cluster.controller.process.send_signal, signal.SIGCONT)
-            cluster.controller.process.send_signal(signal.SIGSTOP)
+            freeze(cluster.controller.process)
             started = pool.submit(self.enterContext, self.gateway)
             self.gateway.await_log("redis.cluster_unreachable")
             self.assertRaises(ConnectionRefusedError, self.connect)

@@ -5,8 +5,9 @@ import subprocess
 import time
 import unittest
 
-from cluster import Cluster, is_stopped, wait_until
+from cluster import Cluster
 from page_rows import ELEMENTS, LARGE_ELEMENT, MeteredGateway, await_value, list_rows
+from processes import freeze
 from redis_gateway import BIN_DIR, Gateway
 
 
@@ -32,7 +33,7 @@ class Restore(unittest.TestCase):
     def test_queued_deletions_spare_the_pages_that_a_rollback_revives(self):
         with MeteredGateway(cluster, "--sweep-interval=100ms") as gateway, gateway.client() as client:
             self.assertEqual(client.pipeline([("LSET", key, 0, LARGE_ELEMENT) for key in lists]), ["OK"] * len(lists))
-            gateway.process.send_signal(signal.SIGSTOP)
+            freeze(gateway.process)
             result = cluster.ctl("restore", backup, "--rollback", "--yes")
             gateway.process.send_signal(signal.SIGCONT)
             self.assertEqual(result.returncode, 0, result.stderr)
@@ -49,8 +50,7 @@ class Restore(unittest.TestCase):
         def has_two_heads_after_a_step():
             restore.send_signal(signal.SIGCONT)
             time.sleep(0.05)
-            restore.send_signal(signal.SIGSTOP)
-            wait_until(lambda: is_stopped(restore.pid), "the restore is paused")
+            freeze(restore)
             return sum("\0" not in row for row in list_rows(cluster, "redis:0:")) >= 2
 
         await_value(has_two_heads_after_a_step, True)

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from cluster import CLUSTER, Cluster, wait_until
+from processes import freeze
 
 import shardkv
 
@@ -226,7 +227,7 @@ class Faults(Fixture):
         def advance() -> bool:
             process.send_signal(signal.SIGCONT)
             time.sleep(0.01)
-            process.send_signal(signal.SIGSTOP)
+            freeze(process)
             return any(self.db.get_many(row["key"] for row in rows[:500]))
 
         wait_until(advance, "the first rows are stored")

@@ -11,7 +11,7 @@ import sys
 import time
 import unittest
 
-import cluster as harness
+from processes import freeze
 from snapshot_case import SnapshotCase, in_background
 
 import shardkv
@@ -94,8 +94,7 @@ class Dates(Case):
     def test_backup_that_waits_for_a_group_has_the_time_of_its_snapshot(self):
         self.finish(self.backup())
         second = self.second.process
-        second.send_signal(signal.SIGSTOP)
-        harness.wait_until(lambda: harness.is_stopped(second.pid), "group 2 has stopped")
+        freeze(second)
         backup = self.backup()
         until_ms = now_ms() + 1500
         while (sent_ms := now_ms()) < until_ms:

@@ -14,6 +14,7 @@ import unittest
 from concurrent.futures import ThreadPoolExecutor
 
 from nodes import Nodes, wait_for
+from processes import freeze
 
 import shardkv
 
@@ -320,7 +321,7 @@ class Stress(Case):
         def function(tx):
             tx.incr(self.a)
             for pid in replicas:
-                os.kill(pid, signal.SIGSTOP)
+                freeze(pid)
             wake.start()
 
         try:

@@ -19,7 +19,7 @@ from pathlib import Path
 
 import waiting
 from cluster import Cluster
-from processes import status_kib
+from processes import freeze, status_kib
 from two_groups import TwoGroups
 
 import shardkv
@@ -243,7 +243,7 @@ class Faults(Base):
 
     def test_stalled_client_starts_again(self):
         writer = self.start_writer("stalled/")
-        writer.send_signal(signal.SIGSTOP)
+        freeze(writer)
         self.assertEqual(list(self.db.scan(prefix="stalled/", consistent=True)), [])
         self.assertEqual(self.values("stalled/"), [])  # waits until the servers have canceled it
         writer.send_signal(signal.SIGCONT)
@@ -257,7 +257,7 @@ class Faults(Base):
         writer = self.start_writer(prefix)
         group = [self.cluster.server(other, number).process for number in (1, 2, 3)]
         for process in group:
-            process.send_signal(signal.SIGSTOP)
+            freeze(process)
         time.sleep(8)
         for process in group:
             process.send_signal(signal.SIGCONT)

@@ -15,6 +15,7 @@ from pathlib import Path
 
 import waiting
 from cluster import Cluster
+from processes import freeze
 
 import shardkv
 
@@ -41,7 +42,7 @@ class Journal(unittest.TestCase):
         with self.output.open("w") as out:
             self.follower = self.spawn(f"{BIN_DIR}/shardctl", "backup", self.backup, "--follow", stdout=out, stderr=out)
         wait_until((self.backup / "manifest").exists, "the first backup is complete")
-        self.follower.send_signal(signal.SIGSTOP)
+        freeze(self.follower)
 
     def commit(self, size):
         self.count = size // VALUE_BYTES

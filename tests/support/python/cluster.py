@@ -14,7 +14,7 @@ from typing import Any, Self
 
 sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."))
 from ports import free_ports
-from processes import BIN_DIR, frozen, is_stopped, spawn  # noqa: F401
+from processes import BIN_DIR, frozen, spawn  # noqa: F401
 from servers import CONTROLLERS, Server, addresses
 from waiting import eventually, wait_until
 

@@ -41,7 +41,21 @@ def is_alive(pid: int) -> bool:
 
 
 def is_stopped(pid: int) -> bool:
-    return all(_state(stat) == "T" for stat in Path(f"/proc/{pid}/task").glob("*/stat"))
+    """No thread runs. That is also true of a process that has exited."""
+    try:
+        return all(_state(stat) in "TtZ" for stat in Path(f"/proc/{pid}/task").glob("*/stat"))
+    except (FileNotFoundError, ProcessLookupError):  # a thread has just exited
+        return False
+
+
+def freeze(process: subprocess.Popen | int) -> None:
+    """Sends SIGSTOP to a child or a PID, and waits for its effect: on a busy machine, threads can answer for a while longer."""
+    if isinstance(process, int):
+        os.kill(process, signal.SIGSTOP)
+    else:
+        process.send_signal(signal.SIGSTOP)
+    pid = process if isinstance(process, int) else process.pid
+    wait_until(lambda: is_stopped(pid), "every thread of the process has stopped", pause=0.002)
 
 
 def status_kib(pid: int, field: str) -> int:
@@ -54,9 +68,7 @@ def frozen(*processes: subprocess.Popen) -> Iterator[None]:
     """Meanwhile the processes take messages, and answer none."""
     try:
         for process in processes:
-            process.send_signal(signal.SIGSTOP)
-        for process in processes:
-            wait_until(functools.partial(is_stopped, process.pid), "every thread of the process has stopped")
+            freeze(process)
         yield
     finally:
         for process in processes:

@@ -4,6 +4,7 @@ import tempfile
 import unittest
 
 from differential import caching
+from processes import freeze
 from redis_gateway import Gateway
 from server_checks import info
 from tracking_case import EVERYTHING, TrackingCase, invalidation
@@ -26,7 +27,7 @@ class Faults(TrackingCase):
         replicas = [self.cluster.server(group, number).process for group in (1, 2) for number in (1, 2, 3)]
         try:
             for process in replicas:
-                process.send_signal(signal.SIGSTOP)
+                freeze(process)
             self.assertEqual([client.read(), broadcaster.read(), broadcaster.read()], [EVERYTHING] * 3)
         finally:
             for process in replicas:
@@ -40,7 +41,7 @@ class Faults(TrackingCase):
         gateway = self.enterContext(Gateway(self.cluster))
         client, members = self.track(server=gateway), [(group, number) for group in (1, 2) for number in (1, 2, 3)]
         client("GET", "lost")
-        gateway.process.send_signal(signal.SIGSTOP)
+        freeze(gateway.process)
         try:
             for key in ("lost", "later"):
                 for group, number in members:

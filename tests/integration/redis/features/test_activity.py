@@ -4,6 +4,7 @@ import signal
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
+from processes import freeze
 from redis_gateway import Error, Gateway, Redis
 from secured_cluster import SecuredCluster
 from server_checks import info
@@ -144,7 +145,7 @@ class ActivityTest(unittest.TestCase):
         self.addCleanup(operator, "CONFIG", "SET", "notify-keyspace-events", "")
         self.assertEqual(blog("CONFIG", "SET", "notify-keyspace-events", "sK"), "OK")
         self.assertEqual([client("CONFIG", "GET", "notify*")[1] for client in (operator, blog)], [b"lK", b"sK"])
-        replica.process.send_signal(signal.SIGSTOP)
+        freeze(replica.process)
         self.addCleanup(replica.process.send_signal, signal.SIGCONT)
         self.assertEqual([client("CONFIG", "GET", "notify*")[1] for client in (operator, blog)], [b"lK", b"sK"])
 

@@ -9,6 +9,7 @@ from pathlib import Path
 import test_security as secured
 from cluster import Cluster, wait_until
 from machine_faults import MachineFaults
+from processes import freeze
 from redis_gateway import BIN_DIR, Gateway, encode
 from server_checks import client_list
 from two_groups import TwoGroups
@@ -191,7 +192,7 @@ class Outage(secured.SecurityTest):
         wait_until(lambda: healthy("MGET", "{session}n", "{cart}n") == [None, None], "both groups serve")
         for number in (1, 2, 3):
             cluster.server(2, number).kill()
-        server.process.send_signal(signal.SIGSTOP)  # so that all requests arrive together
+        freeze(server.process)  # so that all requests arrive together
         writer.socket.sendall(encode("SET", "{cart}a", 1) * 2)
         spanning.send("DEL", "{session}a", "{cart}b")
         healthy.socket.sendall(encode("SET", "{session}a", 1) * 2)

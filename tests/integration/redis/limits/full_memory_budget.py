@@ -9,6 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from cluster import wait_until
+from processes import freeze
 from redis_gateway import Error, Gateway, encode, free_ports
 from secured_cluster import SecuredCluster
 from server_checks import info, metric
@@ -208,7 +209,7 @@ class MemoryBudget(unittest.TestCase):
     def test_a_burst_of_small_commands_waits(self):
         self.gateway = self.enterContext(Gateway(cluster, "--memory=64MiB"))
         clients = [self.connect() for _ in range(800)]
-        self.gateway.process.send_signal(signal.SIGSTOP)  # so that all requests arrive together
+        freeze(self.gateway.process)  # so that all requests arrive together
         for i, client in enumerate(clients):
             client.send("INCR", f"burst:{i}")
         self.gateway.process.send_signal(signal.SIGCONT)

@@ -5,6 +5,7 @@ import unittest
 
 from cluster import Cluster, wait_until
 from page_rows import MeteredGateway
+from processes import freeze
 from redis_gateway import BIN_DIR
 from test_transactions import mset, names
 
@@ -24,7 +25,7 @@ class Batching(unittest.TestCase):
             client("MGET", *names("warm", 30))  # the gateway combines few commands of a user that was idle
 
     def run_together(self, commands):
-        self.gateway.process.send_signal(signal.SIGSTOP)
+        freeze(self.gateway.process)
         for client, command in zip(self.clients, commands, strict=True):
             client.send(*command)
         self.gateway.process.send_signal(signal.SIGCONT)

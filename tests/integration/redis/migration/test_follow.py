@@ -16,6 +16,7 @@ from following import (
     rewriting,
     writing,
 )
+from processes import freeze
 from rdb_bytes import compressed_run, fields
 from redis_gateway import Gateway, encode
 
@@ -67,7 +68,7 @@ class Following(FollowTest):
         self.start_source()
         self.source("INCR", "count")
         zombie = self.follow()
-        zombie.process.send_signal(signal.SIGSTOP)
+        freeze(zombie.process)
         self.source("INCR", "count")
         self.follow().cut_over()
         zombie.process.send_signal(signal.SIGCONT)

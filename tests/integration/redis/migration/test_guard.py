@@ -4,8 +4,8 @@ import itertools
 import signal
 import unittest
 
-from cluster import is_stopped, wait_until
 from following import PROMPT, Follower, address
+from processes import freeze
 from redis_gateway import Gateway, Redis
 from secured_cluster import SecuredCluster
 from shard_hash import xxh64
@@ -33,9 +33,8 @@ class Guard(unittest.TestCase):
         client = self.enterContext(self.start_gateway().client())
         self.assertEqual(client("AUTH", self.token), "OK")
         process = self.cluster.server(1).process
-        process.send_signal(signal.SIGSTOP)
+        freeze(process)
         try:
-            wait_until(lambda: is_stopped(process.pid), "the mark's group stops")
             yield client
         finally:
             process.send_signal(signal.SIGCONT)

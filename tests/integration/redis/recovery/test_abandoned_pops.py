@@ -8,8 +8,9 @@ import time
 import unittest
 from pathlib import Path
 
-from cluster import Cluster, is_stopped, wait_until
+from cluster import Cluster, wait_until
 from page_rows import MeteredGateway, await_value
+from processes import freeze
 from redis_gateway import BIN_DIR, Gateway, encode
 
 LIST = [b"a", b"b", b"c"]
@@ -69,8 +70,7 @@ class AbandonedPops(unittest.TestCase):
         await_value(lambda: self.gateway.log().count("redis.commit_settled") >= count, True)
 
     def pause_gateway(self):
-        self.gateway.process.send_signal(signal.SIGSTOP)
-        wait_until(lambda: is_stopped(self.gateway.process.pid), "the gateway is paused")
+        freeze(self.gateway.process)
 
     def test_a_client_that_leaves_during_the_commit_loses_nothing(self):
         self.start()
