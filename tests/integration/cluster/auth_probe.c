@@ -140,6 +140,7 @@ struct ended {
     const char *method;
     bool replied;
     int error;
+    char text[RPC_ERROR_TEXT_BYTES_MAX];
 };
 
 /* Kv/Batch and Kv/Watch authorize each request, and put a refusal into the reply. */
@@ -173,12 +174,13 @@ static void note_end(void *context, struct rpc_stream *stream, int error, const 
 {
     struct ended *ended = context;
     (void)stream;
-    (void)text;
+    (void)snprintf(ended->text, sizeof(ended->text), "%s", text != NULL ? text : "");
     ended->error = ended->replied ? ended->error : error;
     (void)sem_post(&ended->done);
 }
 
-static int open_and_end(struct rpc_channel *channel, const char *method, struct buf *request)
+static int open_and_end(struct rpc_channel *channel, const char *method, struct buf *request,
+                        char *text, size_t text_size)
 {
     static const struct rpc_stream_events events = {.message = note_reply, .closed = note_end};
     struct ended ended = {.method = method};
@@ -197,6 +199,7 @@ static int open_and_end(struct rpc_channel *channel, const char *method, struct 
             (void)sem_wait(&ended.done);
         }
         error = ended.error;
+        (void)snprintf(text, text_size, "%s", ended.text);
         rpc_stream_unref(stream);
     }
     (void)sem_destroy(&ended.done);
@@ -210,7 +213,7 @@ static int probe(struct rpc_channel *channel, const struct row *row, char *text,
     struct buf request = {0};
     struct buf reply = {0};
     fill(row, &request);
-    int error = is_stream(row->name) ? open_and_end(channel, row->name, &request)
+    int error = is_stream(row->name) ? open_and_end(channel, row->name, &request, text, text_size)
                                      : rpc_call_wait(channel, row->name, &request,
                                                      clock_now_ns(clock_system()) + 10 * NS_PER_S,
                                                      &reply, text, text_size);
