@@ -290,6 +290,11 @@ int main(int argc, char **argv)
             continue;
         }
         int error = probe(channel, &rows[i], text, sizeof(text));
+        if (error == ERR_UNAVAILABLE && refused > 0 && strcmp(argv[3], "0") == 0) {
+            /* A second after a denial, the server closes the connection of an outdated certificate
+             * (server/auth/connection/outdated.h). The new connection must get the denial. */
+            error = probe(channel, &rows[i], text, sizeof(text));
+        }
         if (error == ERR_UNAVAILABLE && strstr(text, "has no config") != NULL) {
             error = 0; /* the KeyValue service admitted the call, but cannot forward it yet */
         }
