@@ -23,7 +23,7 @@ sys.path.append(str(Path(__file__).resolve().parents[1] / "support/python"))
 from nodes import Nodes, wait_for
 
 USER_ADD, ROLE_ADD, ROLE_GRANT = 3, 8, 10  # ChangeRolesRequest.Kind
-BUSY, NOT_LEADER = 5, 20
+BUSY, NOT_LEADER, LEADER_LOST, NO_QUORUM = 5, 20, 21, 63
 IDLE_S = 3
 
 
@@ -55,18 +55,31 @@ def leader_channel(cluster):
         yield channel
 
 
+def header_of(response):
+    return fields(fields(response).get(1, b""))
+
+
 def fill(cluster, names):
-    """Sends the changes without a session, so a failover loses some. The caller checks the result."""
-    with leader_channel(cluster) as channel:
-        change = channel.unary_unary("/shardkv.v1.Controller/ChangeRoles")
-        for first in range(0, len(names), 64):
-            batch = [name.encode() for name in names[first:first + 64]]
-            steps = [[field(2, ROLE_ADD) + field(4, name) for name in batch],
-                     [field(2, ROLE_GRANT) + field(4, name) + field(5, 3) + field(6, b"{%s}" % name) for name in batch],
-                     [field(2, USER_ADD) + field(3, name) + field(4, name) for name in batch]]
-            for step in steps:
-                for call in [change.future(request, timeout=600) for request in step]:
-                    call.result()
+    """Adds a role and a user for each name, up to the cluster's limits. It follows a change of the leader."""
+    steps = []
+    for first in range(0, len(names), 64):
+        batch = [name.encode() for name in names[first:first + 64]]
+        steps += [[field(2, ROLE_ADD) + field(4, name) for name in batch],
+                  [field(2, ROLE_GRANT) + field(4, name) + field(5, 3) + field(6, b"{%s}" % name) for name in batch],
+                  [field(2, USER_ADD) + field(3, name) + field(4, name) for name in batch]]
+
+    def send_pending():
+        with leader_channel(cluster) as channel:
+            change = channel.unary_unary("/shardkv.v1.Controller/ChangeRoles")
+            while steps:
+                calls = {request: change.future(request, timeout=600) for request in steps[0]}
+                steps[0] = [request for request, call in calls.items()
+                            if header_of(call.result()).get(1, 0) in (BUSY, NOT_LEADER, LEADER_LOST, NO_QUORUM)]
+                if steps[0]:
+                    return False
+                del steps[0]
+        return True
+    wait_for(send_pending, "all changes are answered", 900)
 
 
 def certify(cluster, names):
@@ -79,7 +92,7 @@ def certify(cluster, names):
             issue = channel.unary_unary("/shardkv.v1.Controller/IssueCertificate")
             while pending:
                 body = json.dumps({"user": pending[-1], "ttl_ms": 30 * 86400000, "public_key": key})
-                header = fields(fields(issue(field(2, body.encode()), timeout=600)).get(1, b""))
+                header = header_of(issue(field(2, body.encode()), timeout=600))
                 if header.get(1, 0) in (BUSY, NOT_LEADER):
                     return False
                 assert header.get(1, 0) == 0, header
