@@ -1,4 +1,4 @@
-"""A command hangs only if it stops making progress. A shell script stands in for shardctl."""
+"""A command hangs only if it stops making progress. A shell script replaces shardctl."""
 import os
 import tempfile
 import unittest
